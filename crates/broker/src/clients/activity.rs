@@ -48,6 +48,7 @@ pub(super) type Counts = [u64; 3];
 /// The traffic in the latest slots.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Window {
+    /// A ring of slot numbers with their counts. A slot replaces an older one at its position.
     slots: [(u64, Counts); SLOTS],
     /// Each topic with the last slot in which it had records.
     topics: Vec<(u64, ByteString)>,
@@ -70,12 +71,12 @@ const fn is_recent(slot: u64, current: u64) -> bool {
 
 impl Window {
     pub(super) fn add(&mut self, slot: u64, counts: Counts) {
-        let Some((kept, sums)) = self.slots.get_mut(slot as usize % SLOTS) else { return };
-        if *kept < slot {
-            *kept = slot;
+        let Some((stored_slot, sums)) = self.slots.get_mut(slot as usize % SLOTS) else { return };
+        if *stored_slot < slot {
+            *stored_slot = slot;
             *sums = Counts::default();
         }
-        if *kept == slot {
+        if *stored_slot == slot {
             sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
         }
     }

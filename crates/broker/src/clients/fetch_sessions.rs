@@ -279,6 +279,7 @@ impl FetchSessions {
             return None;
         }
         let id = loop {
+            // A session id has 31 bits, so it is never negative. Id 0 means no session.
             let id = (random() >> 33) as i32;
             if id != 0 && !sessions.by_id.contains_key(&id) {
                 break id;

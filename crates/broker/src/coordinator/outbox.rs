@@ -158,7 +158,8 @@ impl<B: Batch> Default for Destination<B> {
 }
 
 impl<B: Batch> Destination<B> {
-    /// Queues an item, and returns whether its partition and ISR may use another channel.
+    /// Queues an item, and returns whether its partition and ISR may use another channel. A full queue
+    /// returns the item.
     fn push(&mut self, target: Target, item: B::Item) -> Result<bool, B::Item> {
         let may_send = self.may_send(&target);
         let queue = self.queues.entry(target).or_default();

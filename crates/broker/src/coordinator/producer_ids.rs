@@ -30,6 +30,13 @@ struct State {
     waiting: WaitList,
 }
 
+/// What a caller of [`ProducerIds::next`] does after it has released the lock.
+enum Step {
+    Return(Result<Option<ProducerId>, ErrorCode>),
+    /// The caller has set `is_submitting`, and must request the next block.
+    RequestBlock,
+}
+
 impl ProducerIds {
     /// Returns the next producer id, or `None` while a new block is being requested; `waiter` is woken when
     /// the block arrives. `request_block` sends AllocateProducerIds to the controller.
@@ -39,7 +46,7 @@ impl ProducerIds {
         waiter: &Arc<Waiter>,
         request_block: impl FnOnce() -> Arc<Promise<ControllerReply>>,
     ) -> Result<Option<ProducerId>, ErrorCode> {
-        let polled = lock_and_wake(&self.state, |state, wakes| {
+        let step = lock_and_wake(&self.state, |state, wakes| {
             // After a restore, the rest of the block and the next one may belong to producers of the lost cluster.
             let allocated = image.producer_id_block().map_or(0, |block| block.next);
             let predates_restore = state.end > 0
@@ -50,19 +57,20 @@ impl ProducerIds {
             let is_requested = state.in_flight.is_some() || state.is_submitting;
             if state.next >= state.prefetch_from && !is_requested {
                 state.is_submitting = true;
-                return None;
+                return Step::RequestBlock;
             }
-            Some(state.poll(waiter, wakes))
+            Step::Return(state.poll(waiter, wakes))
         });
-        polled.unwrap_or_else(|| {
-            let in_flight = request_block();
-            lock_and_wake(&self.state, |state, wakes| {
-                state.in_flight = Some(in_flight);
-                state.is_submitting = false;
-                // The others must wait for the promise too, in case this request's client disconnects.
-                state.waiting.take_into(wakes);
-                state.poll(waiter, wakes)
-            })
+        if let Step::Return(result) = step {
+            return result;
+        }
+        let in_flight = request_block();
+        lock_and_wake(&self.state, |state, wakes| {
+            state.in_flight = Some(in_flight);
+            state.is_submitting = false;
+            // The others must wait for the promise too, in case this request's client disconnects.
+            state.waiting.take_into(wakes);
+            state.poll(waiter, wakes)
         })
     }
 }

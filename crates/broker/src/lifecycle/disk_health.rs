@@ -79,6 +79,7 @@ impl DiskHealth {
             && (self.wants_fence || is_replaceable(node, &node.cache.image()));
         let has_changed = report != self.report || before != (self.failed.len(), self.wants_fence);
         self.report = report;
+        // This call can only end a withdrawal. Starting one needs a heartbeat response that confirms the fencing.
         self.update_withdrawal(self.is_withdrawn);
         has_changed
     }

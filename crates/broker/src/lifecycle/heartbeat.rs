@@ -189,6 +189,7 @@ impl State {
                 node.quorum.has_joined().then_some(Stage::Registering)
             }
             Stage::Registering => self.register(node, now),
+            // A broker whose logs have refuted its registration sends the one that `join` has prepared.
             Stage::Joining if node.logs.proof.is_refuted() => self.register(node, now),
             Stage::Registered | Stage::Joining | Stage::Serving | Stage::Leaving => {
                 self.heartbeat(node, now)
@@ -455,6 +456,7 @@ impl NodeLifecycle {
     pub(crate) fn join(&self) {
         if let Some(broker) = &self.broker {
             if self.logs.proof.is_refuted() {
+                // The controller trusts replicas that lack records, so prepare a new registration that names them.
                 let damaged = self.logs.proof.damaged_replicas();
                 let registration = &mut broker.state.lock().registration;
                 registration.incarnation_id = self.runtime.random_uuid();

@@ -61,12 +61,13 @@ impl Checkpoints {
     /// flag cannot mean that another thread is still writing.
     fn write_high_watermarks(&self, directory: &Arc<Directory>) -> bool {
         let name = checkpoint::HIGH_WATERMARK;
-        let is_stale = directory.changed.take_high_watermarks()
+        let has_failed = directory.changed.take_high_watermarks()
             && self.write_checkpoint(directory, name, |p| Some(p.high_watermark())).is_none();
-        if is_stale {
+        if has_failed {
+            // Mark the checkpoint as changed again, so that the next call retries the write.
             directory.changed.high_watermark();
         }
-        !is_stale
+        !has_failed
     }
 
     /// Writes `log-start-offset-checkpoint` if a log start offset changed.
@@ -81,12 +82,12 @@ impl Checkpoints {
     /// Like [`Self::write_high_watermarks`], for the log start offsets.
     fn write_log_starts(&self, directory: &Arc<Directory>) -> bool {
         let start = Partition::log_start_to_checkpoint;
-        let is_stale = directory.changed.take_log_starts()
+        let has_failed = directory.changed.take_log_starts()
             && self.write_checkpoint(directory, checkpoint::LOG_START, start).is_none();
-        if is_stale {
+        if has_failed {
             directory.changed.log_start();
         }
-        !is_stale
+        !has_failed
     }
 
     /// Writes the recovery point, log start offset and cleaner checkpoints if they changed. After a deletion it
@@ -97,6 +98,7 @@ impl Checkpoints {
             // A hung write may hold the lock forever.
             return;
         }
+        // The lock guards the names of the deleted logs that a checkpoint file may still list.
         let mut deleted = directory.lock_checkpoints();
         let is_written = self.write_log_offsets(state);
         if is_written && !deleted.is_empty() && self.write_high_watermarks(directory) {

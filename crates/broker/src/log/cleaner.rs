@@ -366,6 +366,7 @@ impl Cleaner {
         let now = self.ctx.runtime.now();
         let mut due = Vec::new();
         let mut backlogs = BTreeMap::new();
+        // Has an entry for every local log of a compacted topic.
         let mut has_work = BTreeMap::new();
         for partition in
             self.ctx.partitions.matching(|it| it.topic_settings().cleanup_policy.compact)
@@ -394,6 +395,8 @@ impl Cleaner {
             }
         }
         monitor.on_search(backlogs, workers, now.monotonic);
+        // Any failure ends once its log is removed, or its topic is no longer compacted. A retriable one also
+        // ends once the log has nothing to compact.
         monitor.resolve(now, |log, failure| match failure {
             Failure::Corrupt(_) => !has_work.contains_key(&log),
             Failure::Retriable(_) => has_work.get(&log) != Some(&true),

@@ -102,7 +102,8 @@ impl DiskMonitor {
         *state.usage.lock() = usage;
         let is_full = is_full(&self.ctx, state);
         let is_low = is_full || has_issue(&self.ctx, NodeCause::DiskLow, directory);
-        let has_become_low = directory.set_low_on_space(is_low) && is_low;
+        let has_changed = directory.set_low_on_space(is_low);
+        let has_become_low = has_changed && is_low;
         if self.ctx.is_serving() {
             self.update_advice(directory, now);
             // This applies a lowered retention or a follower's new log start offset, without the usual interval. It also

@@ -180,11 +180,13 @@ impl Flusher {
         match SharedFlush::run(self.ctx.disk(), &directory.path, &flushes) {
             Ok(true) => {
                 for (partition, covers) in started {
-                    if partition.flushed(Ok(covers), self.ctx.runtime.now()) {
+                    let needs_another_flush = partition.flushed(Ok(covers), self.ctx.runtime.now());
+                    if needs_another_flush {
                         self.ctx.runtime.submit(LogJob::Flush(Arc::clone(partition)));
                     }
                 }
             }
+            // The disk does not support a shared sync, or single fsyncs are faster.
             Ok(false) => started.iter().for_each(|(partition, _)| self.flush(partition)),
             Err(error) if is_temporary(&error) => {
                 tracing::warn!("failed to flush in the background: {error}; retrying");

@@ -303,6 +303,7 @@ impl LogManager {
         if is_damaged || inspection.is_some_and(|it| it.looks_restored()) {
             self.proof.on_missing_records(topic, index, replica.state);
         }
+        // The controller compares the replicas' logs to elect a leader, so it must learn of an emptied one.
         let is_compared = replica.state.leader().is_none() && replica.state.replicas.len() > 1;
         let is_emptied = (is_compared || is_inspected)
             && track_emptied(self.ctx.disk(), path, &log, replica.state, is_damaged)?;
@@ -359,9 +360,10 @@ impl LogManager {
         }
         let name = dirs::log_dir_name(&topic.name, index);
         let online = all.filter(|(directory, _)| directory.offline().is_none());
-        let is_new = !self.ctx.postponed.partitions.lock().contains_key(&(topic.id, index));
+        let is_first_attempt =
+            !self.ctx.postponed.partitions.lock().contains_key(&(topic.id, index));
         let has_files = |(directory, _): &(&Arc<Directory>, &RecoveryState)| {
-            !(is_new && self.ctx.is_unresponsive(&directory.path))
+            !(is_first_attempt && self.ctx.is_unresponsive(&directory.path))
                 && self.ctx.disk().exists(&directory.path.join(&name)).unwrap_or(false)
         };
         let candidates: Vec<_> = online.clone().filter(has_files).collect();

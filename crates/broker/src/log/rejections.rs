@@ -190,9 +190,13 @@ impl Rejections {
                 entries.remove(&key);
                 continue;
             };
-            if batch.producer_epoch != entry.epoch || !is_after(batch.base_sequence, sequence) {
+            let is_behind_rejected =
+                batch.producer_epoch == entry.epoch && is_after(batch.base_sequence, sequence);
+            if !is_behind_rejected {
+                // The rejection says nothing about the order of a later epoch's batches.
                 was_rejected |= batch.producer_epoch <= entry.epoch;
             } else if entry.is_given_up(batch.base_sequence, now) {
+                // With a round, later batches have got the error too, so the producer has had to retry them.
                 was_rejected |= entry.round.is_some();
                 entries.remove(&key);
             } else {

@@ -114,17 +114,18 @@ impl Repairer {
                 self.save(ctx, checkpoints);
                 return None;
             };
-            let done = ctx.replica_in(&self.directory, log).and_then(|partition| {
+            let processed_bytes = ctx.replica_in(&self.directory, log).and_then(|partition| {
                 pass.advance(ctx, &partition).unwrap_or_else(|error| {
                     self.on_failure(&partition, &*error, began);
                     None
                 })
             });
-            if done.is_none() {
+            if processed_bytes.is_none() {
+                // The log is finished, has failed, or has left the directory.
                 pass.remaining.pop_front();
                 pass.segment = None;
             }
-            bytes += done.unwrap_or(0).clamp(OPERATION_BYTES_MIN, STEP_BYTES);
+            bytes += processed_bytes.unwrap_or(0).clamp(OPERATION_BYTES_MIN, STEP_BYTES);
         }
         *current = Some(pass);
         let took_ms = ctx.runtime.monotonic().since(began).as_millis();

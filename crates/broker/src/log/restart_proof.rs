@@ -269,6 +269,7 @@ impl RestartProof {
         state.examined = state.pending.clone();
         let mut added = state.pending.clone();
         MutexGuard::unlocked(&mut state, || added.retain(is_provable));
+        // `constrain` has removed from `examined` the topics that lost `flush.messages=1` while the lock was released.
         added.retain(|id| state.examined.contains(id) && state.pending.remove(id));
         let has_changed = !std::mem::replace(&mut state.is_written, true) || !added.is_empty();
         state.listed.extend(added);

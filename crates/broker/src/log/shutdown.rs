@@ -72,8 +72,10 @@ impl LogManager {
         if flushes.is_empty() {
             return Ok(());
         }
-        let done = ottla_storage::SharedFlush::run(self.ctx.disk(), &directory.path, &flushes);
-        if done.map_err(|error| StorageError::io("sync", &directory.path, error))? {
+        let is_synced_together =
+            ottla_storage::SharedFlush::run(self.ctx.disk(), &directory.path, &flushes)
+                .map_err(|error| StorageError::io("sync", &directory.path, error))?;
+        if is_synced_together {
             for (partition, covers) in open {
                 partition.flushed(Ok(covers), now);
             }

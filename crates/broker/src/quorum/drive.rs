@@ -317,14 +317,14 @@ impl MetadataQuorum {
         self.maybe_fetch(now);
         let mut state = self.state.lock();
         state.writes.expire(now.monotonic);
-        let is_due = state.raft.next_deadline() <= now.monotonic;
-        if state.runs_controller() && !is_due {
+        let is_raft_due = state.raft.next_deadline() <= now.monotonic;
+        if state.runs_controller() && !is_raft_due {
             // A leader resigns at its deadline unless a majority follows it. Nobody can depose the only voter.
             let at = if state.raft.is_alone() { Monotonic::NEVER } else { now.monotonic };
             self.cache.confirm_committed_end(state.committed_end(), at);
         }
-        let is_due = is_due && state.tick_queued_since.is_none();
-        if is_due {
+        let submits_tick = is_raft_due && state.tick_queued_since.is_none();
+        if submits_tick {
             state.tick_queued_since = Some(now.monotonic);
         }
         let commands = state.due_commands(now);
@@ -346,7 +346,7 @@ impl MetadataQuorum {
                 "a step of the metadata quorum has waited for over {timeout:?}"
             ));
         }
-        if is_due {
+        if submits_tick {
             self.runtime.submit(QuorumJob::StepRaft(Input::Tick.into()));
         }
         for command in commands {

@@ -71,6 +71,7 @@ impl MetadataQuorum {
         let (outbound, last_batch, is_following, is_voter) = {
             let mut state = self.state.lock();
             let Some(outbound) = state.raft.fetch_due(now) else { return };
+            // Read the flag first, because `last_batch_field` clears it.
             let is_following = state.was_fetch_accepted;
             let last_batch = state.last_batch_field(outbound.offset);
             (outbound, last_batch, is_following, state.raft.may_vote())
@@ -328,9 +329,9 @@ impl State {
         self.publish_soon(effects);
         self.flush_through = self.flush_through.min(end);
         // An empty log continues from the snapshot's epoch.
-        let snapshot = self.controller.image().provenance().epoch.max(LeaderEpoch(0));
-        let last = self.log.latest_epoch().unwrap_or(snapshot);
-        self.raft.truncated(self.log.log_end_offset(), last);
+        let snapshot_epoch = self.controller.image().provenance().epoch.max(LeaderEpoch(0));
+        let last_epoch = self.log.latest_epoch().unwrap_or(snapshot_epoch);
+        self.raft.truncated(self.log.log_end_offset(), last_epoch);
         self.replay_from(committed)?;
         Ok(truncated?)
     }

@@ -89,6 +89,12 @@ pub struct SnapshotPiece {
     pub bytes: Bytes,
 }
 
+enum VoterChangeFailure {
+    /// Raft rejected the change, so nothing was written.
+    Rejected(ErrorCode),
+    Write(QuorumError),
+}
+
 impl MetadataQuorum {
     /// Returns the current leader and its endpoint on `listener`.
     #[must_use]
@@ -225,8 +231,12 @@ impl MetadataQuorum {
     ) {
         let mut effects = Effects::default();
         let changed = self.write_voters(self.runtime.now(), change, until, promise, &mut effects);
-        if let Err(error) = changed {
-            promise.complete(Err(error.unwrap_or_else(|error| self.on_write_error(&error))));
+        if let Err(failure) = changed {
+            let error = match failure {
+                VoterChangeFailure::Rejected(error) => error,
+                VoterChangeFailure::Write(error) => self.on_write_error(&error),
+            };
+            promise.complete(Err(error));
         }
         self.finish(effects);
     }
@@ -238,14 +248,14 @@ impl MetadataQuorum {
         until: Until,
         promise: &Arc<Promise<ControllerReply>>,
         effects: &mut Effects,
-    ) -> Result<(), Result<ErrorCode, QuorumError>> {
+    ) -> Result<(), VoterChangeFailure> {
         let _step = self.step_lock.lock();
         let mut state = self.state.lock();
         state.raft.change_voters(change).map_err(|error| {
             tracing::warn!("failed to change the voters of the metadata quorum: {error}");
-            Ok(ErrorCode::from(&error))
+            VoterChangeFailure::Rejected(ErrorCode::from(&error))
         })?;
-        self.execute(state, Vec::new(), now, effects).map_err(Err)?;
+        self.execute(state, Vec::new(), now, effects).map_err(VoterChangeFailure::Write)?;
         let mut state = self.state.lock();
         match until {
             Until::Written => {

@@ -83,6 +83,7 @@ impl MetadataQuorum {
         let log = open_log(&disk, &dir, config, image.provenance(), now)?;
         let settings = controller_config(config, &open.cluster_id, &voters);
         let mut controller = Controller::standby(settings, bootstrap, image);
+        // The offset of the last VotersRecord, and the voters that apply again if that record is truncated.
         let mut before = None;
         replay(&log, start, &mut controller, &mut |at, found| {
             if let Some(found) = found {

@@ -88,6 +88,7 @@ pub(crate) struct Pending {
     /// The partition's index in the session, during this request.
     pub(crate) slot: usize,
     /// Sorts the partitions into read order. It is unique, and constant during a request.
+    /// Its parts are whether the partition yields to those that producers wait for, and its turn.
     pub(crate) rank: (bool, u64),
     /// A waiter that the caller must register with the partition when it reads, or else drop.
     pub(crate) waiter: Option<Arc<Waiter>>,

@@ -22,8 +22,8 @@ pub(super) struct Meter {
     pub(super) bucket: TokenBucket,
     /// When the debt of the last [`Quotas::claim_fetch_overdraft`](super::Quotas::claim_fetch_overdraft) is repaid.
     pub(super) overdraft_until: Monotonic,
-    /// The total throttle time in milliseconds, and the number of throttled requests.
-    throttled: (Windows, Windows),
+    throttled_ms: Windows,
+    throttled_requests: Windows,
     last_used: Monotonic,
 }
 
@@ -70,16 +70,16 @@ impl Meter {
         const THROTTLE_MAX_MS: f64 = 30.0 * 24.0 * 3.6e6;
         let millis = millis.clamp(0.0, THROTTLE_MAX_MS).ceil();
         if millis > 0.0 {
-            self.throttled.0.record(millis, now, span);
-            self.throttled.1.record(1.0, now, span);
+            self.throttled_ms.record(millis, now, span);
+            self.throttled_requests.record(1.0, now, span);
         }
         millis as u32
     }
 
     /// Returns the average throttle time of the requests throttled within the quota windows; 0 if none was.
     pub(super) fn throttle_ms(&mut self, now: Monotonic, span: Span) -> f64 {
-        let times = self.throttled.1.total(now, span);
-        if times > 0.0 { self.throttled.0.total(now, span) / times } else { 0.0 }
+        let requests = self.throttled_requests.total(now, span);
+        if requests > 0.0 { self.throttled_ms.total(now, span) / requests } else { 0.0 }
     }
 }
 

@@ -117,6 +117,7 @@ impl Limits {
     }
 
     fn add(&mut self, QuotaEntity(parts): &QuotaEntity, values: &BTreeMap<String, f64>) {
+        // An entity may lack a part (`None`), or have it without a name (`Some(None)`), which means the default.
         if let Some(ip) = parts.get("ip") {
             let rate = values.get("connection_creation_rate").copied();
             match (ip.as_ref().map(|ip| ip.parse::<IpAddr>()), rate) {

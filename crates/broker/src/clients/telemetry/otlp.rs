@@ -35,14 +35,37 @@ pub(super) struct OtlpError(&'static str);
 /// The maximum attributes read per point; further ones are ignored.
 const ATTRIBUTES_MAX: usize = 16;
 
+// The protobuf field numbers, by message.
+const DATA_RESOURCE_METRICS: u64 = 1;
+const RESOURCE_SCOPE_METRICS: u64 = 2;
+const SCOPE_METRICS: u64 = 2;
+const METRIC_NAME: u64 = 1;
+const METRIC_GAUGE: u64 = 5;
+const METRIC_SUM: u64 = 7;
+const GAUGE_OR_SUM_POINTS: u64 = 1;
+const SUM_TEMPORALITY: u64 = 2;
+const SUM_IS_MONOTONIC: u64 = 3;
+const POINT_AS_DOUBLE: u64 = 4;
+const POINT_AS_INT: u64 = 6;
+const POINT_ATTRIBUTES: u64 = 7;
+const ATTRIBUTE_KEY: u64 = 1;
+const ATTRIBUTE_VALUE: u64 = 2;
+const VALUE_STRING: u64 = 1;
+const VALUE_BOOL: u64 = 2;
+const VALUE_INT: u64 = 3;
+const VALUE_DOUBLE: u64 = 4;
+
+/// The value of [`SUM_TEMPORALITY`] for a sum that holds the change since the last push.
+const TEMPORALITY_DELTA: u64 = 1;
+
 /// Calls `each` for every data point of a `MetricsData` message.
 ///
 /// # Errors
 /// The message is malformed. `each` has been called for the points before the error.
 pub(super) fn read(bytes: &[u8], each: &mut dyn FnMut(Point<'_>)) -> Result<(), OtlpError> {
-    for resource in nested(bytes, 1) {
-        for scope in nested(resource?, 2) {
-            for metric in nested(scope?, 2) {
+    for resource in nested(bytes, DATA_RESOURCE_METRICS) {
+        for scope in nested(resource?, RESOURCE_SCOPE_METRICS) {
+            for metric in nested(scope?, SCOPE_METRICS) {
                 read_metric(metric?, each)?;
             }
         }
@@ -53,19 +76,23 @@ pub(super) fn read(bytes: &[u8], each: &mut dyn FnMut(Point<'_>)) -> Result<(), 
 fn read_metric(bytes: &[u8], each: &mut dyn FnMut(Point<'_>)) -> Result<(), OtlpError> {
     let mut name = "";
     for field in Fields(bytes) {
-        if let (1, Value::Bytes(text)) = field? {
+        if let (METRIC_NAME, Value::Bytes(text)) = field? {
             name = self::text(text)?;
         }
     }
     for field in Fields(bytes) {
         match field? {
-            (5, Value::Bytes(gauge)) => read_points(gauge, name, Kind::Gauge, each)?,
-            (7, Value::Bytes(sum)) => {
+            (METRIC_GAUGE, Value::Bytes(gauge)) => read_points(gauge, name, Kind::Gauge, each)?,
+            (METRIC_SUM, Value::Bytes(sum)) => {
                 let (mut is_delta, mut is_monotonic) = (false, false);
                 for field in Fields(sum) {
                     match field? {
-                        (2, Value::Varint(temporality)) => is_delta = temporality == 1,
-                        (3, Value::Varint(monotonic)) => is_monotonic = monotonic != 0,
+                        (SUM_TEMPORALITY, Value::Varint(temporality)) => {
+                            is_delta = temporality == TEMPORALITY_DELTA
+                        }
+                        (SUM_IS_MONOTONIC, Value::Varint(monotonic)) => {
+                            is_monotonic = monotonic != 0
+                        }
                         _ => {}
                     }
                 }
@@ -88,13 +115,13 @@ fn read_points(
     kind: Kind,
     each: &mut dyn FnMut(Point<'_>),
 ) -> Result<(), OtlpError> {
-    for point in nested(bytes, 1) {
+    for point in nested(bytes, GAUGE_OR_SUM_POINTS) {
         let (mut value, mut attributes) = (None, Vec::new());
         for field in Fields(point?) {
             match field? {
-                (4, Value::Fixed64(bits)) => value = Some(f64::from_bits(bits)),
-                (6, Value::Fixed64(bits)) => value = Some(bits.cast_signed() as f64),
-                (7, Value::Bytes(pair)) if attributes.len() < ATTRIBUTES_MAX => {
+                (POINT_AS_DOUBLE, Value::Fixed64(bits)) => value = Some(f64::from_bits(bits)),
+                (POINT_AS_INT, Value::Fixed64(bits)) => value = Some(bits.cast_signed() as f64),
+                (POINT_ATTRIBUTES, Value::Bytes(pair)) if attributes.len() < ATTRIBUTES_MAX => {
                     attributes.extend(read_attribute(pair)?);
                 }
                 _ => {}
@@ -112,14 +139,14 @@ fn read_attribute(bytes: &[u8]) -> Result<Option<(&str, String)>, OtlpError> {
     let (mut key, mut value) = ("", None);
     for field in Fields(bytes) {
         match field? {
-            (1, Value::Bytes(bytes)) => key = text(bytes)?,
-            (2, Value::Bytes(any)) => {
+            (ATTRIBUTE_KEY, Value::Bytes(bytes)) => key = text(bytes)?,
+            (ATTRIBUTE_VALUE, Value::Bytes(any)) => {
                 for field in Fields(any) {
                     value = Some(match field? {
-                        (1, Value::Bytes(bytes)) => text(bytes)?.to_owned(),
-                        (2, Value::Varint(flag)) => (flag != 0).to_string(),
-                        (3, Value::Varint(number)) => number.cast_signed().to_string(),
-                        (4, Value::Fixed64(bits)) => f64::from_bits(bits).to_string(),
+                        (VALUE_STRING, Value::Bytes(bytes)) => text(bytes)?.to_owned(),
+                        (VALUE_BOOL, Value::Varint(flag)) => (flag != 0).to_string(),
+                        (VALUE_INT, Value::Varint(number)) => number.cast_signed().to_string(),
+                        (VALUE_DOUBLE, Value::Fixed64(bits)) => f64::from_bits(bits).to_string(),
                         _ => continue,
                     });
                 }

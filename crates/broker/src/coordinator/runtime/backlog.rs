@@ -268,7 +268,9 @@ impl<M: Coordinator> Shard<M> {
             drop(queue);
             let unprepared = waiting
                 .and_then(|waiting| self.prepare_and_handle(coordinators, waiting, &mut turn));
-            if self.backlog.requeue(unprepared, &turn) {
+            let needs_another_slice = self.backlog.requeue(unprepared, &turn);
+            if needs_another_slice {
+                // Other jobs get the thread between two slices.
                 break;
             }
         }

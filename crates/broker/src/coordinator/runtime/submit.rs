@@ -106,6 +106,7 @@ impl<M: Coordinator> Shard<M> {
         active.promises.insert(ticket, promise);
         let before = active.deadline();
         let mut output = active.machine.handle(ticket, command, &context);
+        // A read of committed state need not wait for those appends, so its response bypasses `uncommitted`.
         let is_early = may_respond_early && output.records.is_empty();
         let early = output.completions.pop_if(|(completed, _)| is_early && *completed == ticket);
         let mut effects = active.apply_output(&self.partition, output, guard, context.now);

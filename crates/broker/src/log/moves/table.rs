@@ -47,10 +47,18 @@ struct Move {
     turn_end: Option<Offset>,
     /// `None` before the first step, and while a step owns the future log.
     future: Option<FutureLog>,
-    /// The future log's directory id, size in bytes and log end offset, for DescribeLogDirs.
-    progress: Option<(Uuid, u64, Offset)>,
+    /// `None` until a step has opened the future log.
+    progress: Option<Progress>,
     /// The destination's directory id, set once the copy has caught up. It is reported to the controller.
     assigned: Option<Uuid>,
+}
+
+/// A future log after its last step. DescribeLogDirs reads this, because a step may own the log itself.
+#[derive(Clone, Copy)]
+struct Progress {
+    directory: Uuid,
+    bytes: u64,
+    end: Offset,
 }
 
 /// A move and its future log, taken out of the shared state while one step works on them.
@@ -133,7 +141,7 @@ impl MoveTable {
     pub(in crate::log) fn future_replicas(&self) -> Vec<FutureReplica> {
         let state = self.state.lock();
         let describe = |entry: &Move| {
-            let (directory, bytes, end) = entry.progress?;
+            let Progress { directory, bytes, end } = entry.progress?;
             let lag = entry.partition.log_end_offset().0.saturating_sub(end.0).max(0);
             let partition = Arc::clone(&entry.partition);
             Some(FutureReplica { partition, directory, bytes, lag })
@@ -164,6 +172,7 @@ impl MoveTable {
         let State { workers, moves, .. } = &mut *self.state.lock();
         let has_spare_worker = workers.len() > moves.len();
         let free = moves.values_mut().filter(|entry| !entry.is_taken);
+        // Among the moves that are due, those that begin, switch or end go before those that copy.
         let next =
             free.min_by_key(|entry| (entry.due.max(now), entry.is_copying(partitions), entry.turn));
         let entry = match next {
@@ -216,7 +225,11 @@ impl MoveTable {
         }
         entry.progress = future.as_ref().and_then(|future| {
             let log = future.log.as_ref()?;
-            Some((future.target.id, log.size_bytes(), log.log_end_offset()))
+            Some(Progress {
+                directory: future.target.id,
+                bytes: log.size_bytes(),
+                end: log.log_end_offset(),
+            })
         });
         entry.future = future;
     }
@@ -232,7 +245,7 @@ impl Move {
     /// Whether the next step copies records, rather than beginning, switching or abandoning a future log.
     fn is_copying(&self, partitions: &Partitions) -> bool {
         let (topic, index) = id(&self.partition);
-        self.progress.is_some_and(|(directory, ..)| directory == self.target.id)
+        self.progress.is_some_and(|progress| progress.directory == self.target.id)
             && self.assigned.is_none()
             && self.target.offline().is_none()
             && self.partition.directory().offline().is_none()

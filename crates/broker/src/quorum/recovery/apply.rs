@@ -70,9 +70,10 @@ impl StoppedNode {
         let previous = dir.join(format!("before-recovery-{:016x}", plan.id));
         set_aside(disk, dir, &previous, &[MARKER, &segment, &snapshot::file_name(key)])?;
         let state = QuorumState { epoch: key.epoch, leader: None, voted: None };
-        let text =
-            state.to_text(plan.voters.is_some().into(), &plan.voters.clone().unwrap_or_default());
-        state_file::write(disk, dir, &text, false)?;
+        let kraft_version = i16::from(plan.voters.is_some());
+        let text = state.to_text(kraft_version, &plan.voters.clone().unwrap_or_default());
+        let writes_backup = false;
+        state_file::write(disk, dir, &text, writes_backup)?;
         files::remove(disk, &dir.join(MARKER))?;
         Ok(previous)
     }

@@ -89,7 +89,9 @@ impl Plan {
                     .record,
             )?;
         }
-        let recovery = history_entry(id, &counters, source, false);
+        // A node that has missed this plan may not join.
+        let continues = false;
+        let recovery = history_entry(id, &counters, source, continues);
         add_to_history(&mut image, recovery, &reports)?;
         let source = source.node_id();
         let Survey { partitions, risks, .. } = survey;
@@ -108,7 +110,9 @@ impl Plan {
         let source = newest(&reports)?.node_id();
         let counters = Counters::past(&reports, id)?;
         let mut image = advance(&report.image, &counters, |_, _, _| {})?;
-        let recovery = history_entry(id, &counters, report, true);
+        // A node that has missed this plan may join, unless it has committed records that the plan discards.
+        let continues = true;
+        let recovery = history_entry(id, &counters, report, continues);
         add_to_history(&mut image, recovery, &reports)?;
         let partitions = Vec::new();
         let risks = BTreeMap::new();

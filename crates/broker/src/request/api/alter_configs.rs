@@ -23,8 +23,12 @@ impl ApiHandler for AlterConfigs {
 
     fn handle(ctx: &Context<'_>, mut request: AlterConfigsRequest) -> Reply<AlterConfigsResponse> {
         config_resource::alter!(ctx, request, AlterConfigsResponse, |resource| {
-            let is_broker = resource.resource_type == ConfigResource::BROKER;
-            is_broker.then(|| check_broker(ctx, resource))?.err().map(Err)
+            // `None` forwards the resource to the controller. Only a rejection is a local result.
+            if resource.resource_type == ConfigResource::BROKER {
+                check_broker(ctx, resource).err().map(Err)
+            } else {
+                None
+            }
         })
     }
 }

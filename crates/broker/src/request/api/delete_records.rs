@@ -133,6 +133,7 @@ fn delete(ctx: &Context<'_>, topic: &str, index: i32, offset: i64) -> Result<Del
     }
     let to = if offset == TO_HIGH_WATERMARK { offsets.high_watermark } else { Offset(offset) };
     // A restore continues a partition without segments at its former log start offset.
+    // The upper bound leaves offsets for the records that follow.
     let is_restore_restart = to > offsets.log_end
         && to.0 < i64::MAX / 2
         && offsets.log_end == Offset::ZERO

@@ -32,6 +32,8 @@ const MEMORY_BYTES_MAX: usize = 48 << 20;
 const RESOURCE_COST: usize = 200;
 /// The first version with compact lengths and tagged fields.
 const FLEXIBLE_FROM: i16 = 4;
+/// The `ConfigType` of a string value.
+const STRING_TYPE: i8 = 2;
 
 /// Returns the row of the DescribeConfigs API.
 pub(super) const fn row() -> Row {
@@ -265,7 +267,7 @@ fn store_fingerprint(ctx: &Context<'_>) -> Entry {
         source: Source::StaticBroker,
         read_only: true,
         sensitive: false,
-        ty: 2,
+        ty: STRING_TYPE,
         doc: "Hashes of the address and the key prefix of the broker's object store.",
         synonyms: Vec::new(),
     }
@@ -281,7 +283,7 @@ fn loggers(ctx: &Context<'_>) -> Vec<Entry> {
         source: Source::DynamicBrokerLogger,
         read_only: false,
         sensitive: false,
-        ty: 2,
+        ty: STRING_TYPE,
         doc: "The minimum level of messages to log.",
         synonyms: Vec::new(),
     };

@@ -111,6 +111,7 @@ fn run_console_query(ctx: &Context<'_>, query: &[u8]) -> Reply<EnvelopeResponse>
         Some(Some(report)) => {
             Some(EnvelopeResponse { response_data: Some(report), ..Default::default() })
         }
+        // The job has finished without a report, as on a node without a console.
         Some(None) => Some(error_response(ErrorCode::UnsupportedVersion)),
         None => expired.then(|| error_response(ErrorCode::RequestTimedOut)),
     }))

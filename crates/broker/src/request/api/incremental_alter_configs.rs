@@ -49,6 +49,7 @@ impl ApiHandler for IncrementalAlterConfigs {
         }
         let validate_only = request.validate_only;
         config_resource::alter!(ctx, request, IncrementalAlterConfigsResponse, |resource| {
+            // `None` forwards the resource to the controller. Except for loggers, only a rejection is a local result.
             match resource.resource_type {
                 BROKER_LOGGER => Some(alter_loggers(ctx, resource, validate_only)),
                 ConfigResource::BROKER => check_broker(ctx, resource).err().map(Err),

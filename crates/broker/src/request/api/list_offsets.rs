@@ -368,6 +368,7 @@ fn list(
                     let epoch = if has_records && !leader_only { log.latest_epoch() } else { None };
                     Ok((visible_end(offsets), Timestamp::NONE, epoch.unwrap_or(current)))
                 }
+                // A pending repair may restore earlier records, which a consumer must not skip.
                 EARLIEST
                     if request.replica_id == CONSUMER
                         && log.consumer_start() < offsets.log_start =>
@@ -381,6 +382,7 @@ fn list(
                 _ => Ok(tier_offset(log, special)),
             };
             let listed = partition.with_log_of((epoch, leader_only), |log, offsets| {
+                // A follower may adopt this log start offset, so it must learn if damage may have raised it.
                 let may_adopt = special == EARLIEST && request.replica_id >= 0;
                 let released_end =
                     Some(log.released_end()).filter(|end| may_adopt && *end < offsets.log_start);

@@ -28,7 +28,8 @@ impl ApiHandler for OffsetDelete {
         }
         let mut rejected = Vec::new();
         for topic in &mut request.topics {
-            let found = readable(ctx, false, Uuid::ZERO, &topic.name);
+            let by_id = false;
+            let found = readable(ctx, by_id, Uuid::ZERO, &topic.name);
             let error = found.err().unwrap_or(ErrorCode::UnknownTopicOrPartition);
             let mut unknown = Vec::new();
             topic.partitions.retain(|p| {

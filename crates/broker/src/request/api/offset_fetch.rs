@@ -57,10 +57,10 @@ impl ApiHandler for OffsetFetch {
         let mut groups = offset_fetch_groups(&request, version);
         remove_duplicates(&mut groups);
         let mut promises = Vec::with_capacity(groups.len());
-        let mut unknown = Vec::with_capacity(groups.len());
+        let mut rejected = Vec::with_capacity(groups.len());
         for mut group in groups {
             let checked = ctx.check(Operation::Describe, Resource::Group(&group.group_id));
-            unknown.push(match checked {
+            rejected.push(match checked {
                 Ok(()) => take_rejected(ctx, &mut group),
                 Err(_) => Vec::new(),
             });
@@ -74,7 +74,7 @@ impl ApiHandler for OffsetFetch {
         }
         let image = ctx.image.clone();
         group::gather_with(ctx, promises, move |ctx, responses| {
-            let groups = responses.into_iter().zip(unknown).filter_map(|(response, unknown)| {
+            let groups = responses.into_iter().zip(rejected).filter_map(|(response, rejected)| {
                 let GroupResponse::OffsetFetch(mut group) = response else { return None };
                 // In a request for all topics, hide the denied ones. Named topics were checked earlier.
                 let visible = |topic: &str| {
@@ -82,7 +82,7 @@ impl ApiHandler for OffsetFetch {
                 };
                 group.topics.retain(|topic| visible(&topic.name));
                 if group.error_code == 0 {
-                    group.topics.extend(unknown);
+                    group.topics.extend(rejected);
                 }
                 if version >= BY_ID {
                     for topic in group.topics.iter_mut().filter(|t| t.topic_id.is_zero()) {
@@ -116,8 +116,8 @@ fn take_rejected(
     ctx: &Context<'_>,
     group: &mut OffsetFetchRequestGroup,
 ) -> Vec<OffsetFetchResponseTopics> {
-    let mut unknown = Vec::new();
-    let Some(topics) = &mut group.topics else { return unknown };
+    let mut rejected = Vec::new();
+    let Some(topics) = &mut group.topics else { return rejected };
     let resolve = |topic: &mut OffsetFetchRequestTopics| {
         if ctx.version() >= BY_ID {
             let found = ctx.image.topic_by_id(topic.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
@@ -129,7 +129,7 @@ fn take_rejected(
         let resolved = resolve(topic);
         if let Err(error) = resolved {
             let partitions = topic.partition_indexes.iter();
-            unknown.push(OffsetFetchResponseTopics {
+            rejected.push(OffsetFetchResponseTopics {
                 name: topic.name.clone(),
                 topic_id: topic.topic_id,
                 partitions: partitions.map(|&p| partition_error(p, error)).collect(),
@@ -138,7 +138,7 @@ fn take_rejected(
         }
         resolved.is_ok()
     });
-    unknown
+    rejected
 }
 
 fn partition_error(partition_index: i32, error: ErrorCode) -> OffsetFetchResponsePartitions {

@@ -461,12 +461,11 @@ impl Entry<'_> {
                 condition,
                 ctx.now,
             );
-            return outcome
-                .map_err(Box::new)
-                .transpose()
-                .map_or(BatchState::ConditionFailed, |outcome| {
-                    BatchState::Done(partition, outcome)
-                });
+            return match outcome {
+                Ok(None) => BatchState::ConditionFailed,
+                Ok(Some(outcome)) => BatchState::Done(partition, Ok(outcome)),
+                Err(failure) => BatchState::Done(partition, Err(Box::new(failure))),
+            };
         }
         let outcome =
             ctx.logs.append_batch(validator, &partition, batch, ctx.version(), guard, ctx.now);

@@ -122,8 +122,9 @@ pub(super) fn begin(
             }
         }
     }
-    let verification =
-        (!to_verify.is_empty()).then(|| Verification::begin(ctx, writer, to_verify, true));
+    let retries_concurrent_transactions = true;
+    let verification = (!to_verify.is_empty())
+        .then(|| Verification::begin(ctx, writer, to_verify, retries_concurrent_transactions));
     (guards, verification)
 }
 

@@ -152,6 +152,7 @@ impl FetchRules for Follower {
             Some(is_outside_isr) if is_first_read && is_outside_isr != is_stalled => {
                 ctx.replicas.maybe_update_isr(id, ctx.now);
             }
+            // The fetch was not recorded, and comes from a broker that is not a replica.
             // With the current epoch, the broker may know of a reassignment that this leader has yet to see.
             None if !self.is_replica(ctx, id) && partition.offsets(read.leader_epoch).is_ok() => {
                 return Err(if read.leader_epoch.is_some() {

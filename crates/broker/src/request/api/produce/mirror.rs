@@ -62,6 +62,9 @@ fn append_entry(
     let outcome = partition.check_in_sync().map_err(Failure::Rejected).and_then(|()| {
         ctx.logs.append_mirrored(validator, &partition, bytes, condition, log_start, ctx.now)
     });
-    let outcome = outcome.map_err(Box::new).transpose();
-    Ok(outcome.map_or(BatchState::ConditionFailed, |outcome| BatchState::Done(partition, outcome)))
+    Ok(match outcome {
+        Ok(None) => BatchState::ConditionFailed,
+        Ok(Some(outcome)) => BatchState::Done(partition, Ok(outcome)),
+        Err(failure) => BatchState::Done(partition, Err(Box::new(failure))),
+    })
 }
