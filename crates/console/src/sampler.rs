@@ -107,11 +107,14 @@ impl Sampler {
         let measure = async { tokio::time::timeout(LAG_TIMEOUT, total_lag(&self.cluster)).await };
         let measured = runtime.and_then(|runtime| runtime.block_on(measure).ok());
         self.cluster.forget_groups();
+        // A measurement can finish in time and still find the lag unknown.
+        let has_finished = measured.is_some();
         self.lag = measured.flatten();
-        self.lag_intervals = match measured {
-            Some(_) => intervals_after(env.monotonic().since(started)),
+        self.lag_intervals = if has_finished {
+            intervals_after(env.monotonic().since(started))
+        } else {
             // A timeout may come from one frozen broker rather than from the cost, so back off gradually.
-            None => (self.lag_intervals * 2).min(LAG_INTERVALS_MAX),
+            (self.lag_intervals * 2).min(LAG_INTERVALS_MAX)
         };
         self.lag_intervals_left = self.lag_intervals;
     }

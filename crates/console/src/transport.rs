@@ -116,7 +116,9 @@ impl PeerConnection {
             match forward().await {
                 Ok(response) => return open_envelope(response),
                 Err(error @ CallError::Disconnected(_)) => {
-                    if !unsupported_peers.probe(broker, node).await.map_err(unreachable)? {
+                    let is_unsupported =
+                        unsupported_peers.probe(broker, node).await.map_err(unreachable)?;
+                    if !is_unsupported {
                         // The node has restarted. Repeat only a connection's first request, which is harmless.
                         let is_first = frame.starts_with(&ApiKeys::ApiVersions.key().to_be_bytes());
                         let response = if is_first { forward().await } else { Err(error) };

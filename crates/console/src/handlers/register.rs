@@ -87,7 +87,8 @@ pub(super) async fn handle(ctx: Context<'_>, name: &str) -> Handled<Registration
     ctx.change(Action::Administer(&change), register).await
 }
 
-/// Write is enough to repeat a registration. The registry decides whether the version is new.
+/// Requires Write on the subject's topic, or Alter if new versions need that. Write then still allows registering an
+/// existing version again, and only the registry knows whether the version is new.
 fn authorize(ctx: Context<'_>, name: &str) -> Handled<()> {
     let config = ctx.console.cluster.broker.config();
     let topic = Resource::Topic(subject::topic(name));

@@ -66,6 +66,7 @@ pub(super) fn resolve(ctx: Context<'_>, name: &str, version: &str) -> Handled<Sc
     }
     let path = format!("subjects/{}/versions/{version}", encode_subject(name));
     let check = |name: &str| ctx.check(Operation::Describe, Resource::Topic(subject::topic(name)));
+    // After a denial, the built-in registry still returns a version that a readable version references.
     let as_referenced = |denial| match request_as_caller(ctx, "GET", &path, String::new()) {
         Some(Err(error)) if error.status == StatusCode::FORBIDDEN => Err(denial),
         response => response.unwrap_or(Err(denial)),

@@ -19,6 +19,7 @@ pub(super) async fn get(ctx: Context<'_>, name: &str) -> Handled<TopicDetail> {
     let totals = topics::visible(ctx).await.into_iter().find(|row| row.name == name);
     let from = ctx.request.number("from")?.unwrap_or(0_usize);
     let page: Vec<_> = topic.partitions().skip(from).take(ROWS_MAX).collect();
+    // Offset -1 asks for the partition's state without the timestamp of a record.
     let target = |partition| PartitionOffset { topic: name.to_owned(), partition, offset: -1 };
     let targets: Vec<_> = page.iter().map(|(index, _)| target(index.0)).collect();
     let states = cluster.positions(&targets).await;
@@ -71,6 +72,7 @@ async fn settings(ctx: Context<'_>, topic: &str) -> Handled<Vec<Setting>> {
     let settings = result.configs.into_iter().map(|config| Setting {
         name: config.name.to_string(),
         value: config.value.map(String::from),
+        // Kafka's `ConfigSource`: 2 to 4 are the per-broker, cluster-wide and static broker settings.
         source: match config.config_source {
             1 => "topic",
             2..=4 => "broker",

@@ -26,6 +26,8 @@ pub(crate) fn merge<'a>(
     let first = (now - SETTLE_MS).div_euclid(INTERVAL_MS) - SAMPLES_MAX as i64 + 1;
     let mut sums = vec![Sum::default(); SAMPLES_MAX];
     for report in reports {
+        // `shift` turns the broker's slots into indexes of `sums`. It corrects the broker's clock skew, rounded to
+        // whole intervals.
         let skew = now.saturating_sub(report.now).saturating_add(INTERVAL_MS / 2);
         let shift = skew.div_euclid(INTERVAL_MS) - first;
         for sample in &report.samples {

@@ -51,14 +51,15 @@ fn partition_state(broker: &Broker, target: &PartitionOffset) -> Option<Partitio
     let status = broker.remote_log().and_then(|remote| remote.status(key));
     let state = partition.with_log(None, |log, offsets| {
         let at = Offset(target.offset.max(offsets.log_start.0));
-        let is_behind = target.offset >= 0 && at < offsets.high_watermark;
-        let written = is_behind.then(|| log.cached_reader().written_at(at).ok().flatten());
+        let wants_timestamp = target.offset >= 0 && at < offsets.high_watermark;
+        let written =
+            if wants_timestamp { log.cached_reader().written_at(at).ok().flatten() } else { None };
         PartitionState {
             log_start_offset: offsets.log_start.0,
             high_watermark: offsets.high_watermark.0,
             last_stable_offset: offsets.last_stable.0,
             bytes: log.size_bytes(),
-            timestamp: written.flatten().map(|time| time.0).filter(|time| *time >= 0),
+            timestamp: written.map(|time| time.0).filter(|time| *time >= 0),
             remote: status.as_ref().map(|status| RemoteState {
                 local_start_offset: log.local_log_start_offset().0,
                 highest_remote_offset: status.highest_remote.0,
