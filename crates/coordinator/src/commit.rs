@@ -115,17 +115,18 @@ impl GroupCoordinatorShard {
         let mut response = commit_response(request, 0);
         let expire = expire_timestamp(request.retention_time_ms, ctx.now);
         for (topic, results) in request.topics.iter().zip(&mut response.topics) {
-            let is_mirrored = self.check_mirror_condition(topic);
+            let mirror_check = self.check_mirror_condition(topic);
+            let is_mirrored = mirror_check == Ok(true);
             for (partition, result) in topic.partitions.iter().zip(&mut results.partitions) {
                 let commit = PartitionCommit {
                     offset: partition.committed_offset,
                     leader_epoch: partition.committed_leader_epoch,
                     metadata: partition.committed_metadata.as_ref(),
                     topic_id: topic.topic_id,
-                    is_mirrored: is_mirrored == Ok(true),
+                    is_mirrored,
                 };
                 let key = (&request.group_id, &topic.name, partition.partition_index);
-                match is_mirrored.and_then(|_| self.commit_record(key, &commit, ctx.now, expire)) {
+                match mirror_check.and_then(|_| self.commit_record(key, &commit, ctx.now, expire)) {
                     Ok(record) => out.records.push(record),
                     Err(error) => result.error_code = error.code(),
                 }

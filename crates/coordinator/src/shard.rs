@@ -85,6 +85,7 @@ pub struct GroupCoordinatorShard {
     pub(crate) sweep_from: Option<ByteString>,
     /// The ids of the groups whose latest metadata records are still above the high watermark.
     changed: Uncommitted<ByteString>,
+    /// The sum of `ClassicGroup::waiting` over all classic groups.
     waiting: usize,
     is_loaded: bool,
     /// The time at which the current command or timer is handled. `replay` has no time argument, so
@@ -558,8 +559,9 @@ impl GroupCoordinatorShard {
         };
         let new_group = self.with_group(&request.group_id, ctx.now, &mut out, |group, step| {
             group.join(step, Join { ticket, request, ctx });
-            (created && step.out.records.is_empty())
-                .then(|| (group.id.clone(), records::new_group(group)))
+            // A new group needs a record of its own, unless the join has already written one.
+            let needs_record = created && step.out.records.is_empty();
+            needs_record.then(|| (group.id.clone(), records::new_group(group)))
         });
         if let Some((id, record)) = new_group.flatten() {
             // If an empty consumer or streams group has the same id, delete it: the new classic

@@ -93,6 +93,7 @@ fn racks(image: &Image) -> impl Iterator<Item = (BrokerId, &str)> {
     image.brokers().filter_map(|broker| Some((broker.id, broker.rack.as_deref()?)))
 }
 
+/// Hashes the same bytes as Kafka's `Utils.computeTopicHash`. The first is the version of that format.
 fn topic_hash(image: &Image, topic: &TopicImage) -> i64 {
     let mut bytes = vec![0_u8];
     let id = u128::from_be_bytes(topic.id.0);

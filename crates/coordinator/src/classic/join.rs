@@ -223,6 +223,7 @@ impl ClassicGroup {
 fn new_member_id(instance: Option<&ByteString>, ctx: &CommandContext) -> ByteString {
     let prefix = instance.unwrap_or(&ctx.client_id);
     let prefix = prefix.get(..prefix.floor_char_boundary(MEMBER_ID_PREFIX_MAX)).unwrap_or_default();
+    // Set the version (4) and variant bits of a random UUID (RFC 9562).
     let bits = ctx.random & !(0xf << 76) & !(0x3 << 62) | (0x4 << 76) | (0x2 << 62);
     let hex = format!("{bits:032x}");
     let part = |range| hex.get::<std::ops::Range<usize>>(range).unwrap_or_default();

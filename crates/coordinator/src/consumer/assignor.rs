@@ -78,11 +78,14 @@ type Loads = BTreeSet<(usize, usize)>;
 struct Balance {
     /// The number of partitions assigned to each member, by member index.
     loads: Vec<usize>,
+    /// The members of each distinct subscription.
     classes: Vec<Loads>,
+    /// The index in `classes` of each member's subscription.
     class_of: Vec<usize>,
     /// Maps each topic to the distinct subscriptions that include the topic. A subscription is
     /// identified by its index in `classes`.
     subscribers: BTreeMap<Uuid, Vec<usize>>,
+    /// The member index of each assigned partition's owner.
     owners: BTreeMap<(Uuid, i32), usize>,
     /// The topic that is being assigned, and the least loaded member of each of its subscriptions. A
     /// partition therefore costs no search through the subscriptions.
@@ -207,6 +210,7 @@ impl Balance {
     fn set_load(&mut self, member: usize, load: usize) {
         let class = self.class_of.get(member).and_then(|class| self.classes.get_mut(*class));
         let (Some(loads), Some(slot)) = (class, self.loads.get_mut(member)) else { return };
+        // If the member's subscription includes `self.topic`, its entry in `candidates` must follow the change.
         let is_subscribed = loads.first().is_some_and(|first| self.candidates.remove(first));
         loads.remove(&(*slot, member));
         loads.insert((load, member));

@@ -255,6 +255,7 @@ impl GroupCoordinatorShard {
                 refresh_ms: self.config.consumer.regex_refresh_ms,
                 now: ctx.now,
             }),
+            // A group with members comes from an upgrade, which has already added the group's records.
             is_new: is_new && group.is_empty(),
             now: ctx.now,
         };
@@ -344,6 +345,7 @@ impl GroupCoordinatorShard {
             // A static member that leaves has stopped consuming, so its partitions that were
             // pending revocation count as revoked.
             let (previous, mut assigned) = (current.previous, current.assigned.clone());
+            // Its successor starts at member epoch 0, and has these partitions from that epoch on.
             assigned.values_mut().flat_map(BTreeMap::values_mut).for_each(|epoch| *epoch = 0);
             let left = MemberAssignment {
                 epoch: STATIC_LEAVE_EPOCH,
@@ -559,7 +561,7 @@ impl Plan<'_> {
         records: &mut Vec<LogRecord>,
     ) -> GroupUpdate<'_> {
         let before = self.stored_id.and_then(|id| self.group.members.get(id));
-        let is_same = self.keeps_subscription();
+        let keeps_subscription = self.keeps_subscription();
         let mut update = GroupUpdate {
             epoch: self.group.epochs.group,
             assignment_epoch: self.group.epochs.assignment,
@@ -592,12 +594,12 @@ impl Plan<'_> {
         let hash = self.group.hash_after(&next.topics, &update.regexes, self.topics);
         let is_subscribed = !self.member.subscribed_topic_names.is_empty()
             || subscription::regex(self.member).is_some();
-        let is_changed = match before {
+        let changes_subscription = match before {
             None => is_subscribed,
-            Some(_) => !is_same,
+            Some(_) => !keeps_subscription,
         };
         let assignor = config.assignor(next.assignors.most_used());
-        if is_changed
+        if changes_subscription
             || !is_equal(&*update.regexes, &self.group.regexes)
             || hash != self.group.metadata_hash
             || assignor != config.assignor(self.group.preferred_assignor())

@@ -126,7 +126,9 @@ impl Resolver<'_> {
         has_time: &dyn Fn() -> bool,
     ) -> bool {
         if progress.image.is_none() && !has_time() {
-            progress.skips_refresh = !self.resolves(used, false);
+            // No scan has begun. A refresh can be left to a later heartbeat, but a new regex must be resolved.
+            let has_new_regex = self.resolves(used, false);
+            progress.skips_refresh = !has_new_regex;
             return progress.skips_refresh;
         }
         let image = progress.image.get_or_insert_with(|| Arc::clone(self.image));

@@ -59,6 +59,8 @@ impl GroupCoordinatorShard {
             Some(group) if self.is_loaded && group.members.len() >= value.members.len() => {
                 group.apply_assignment(value.generation, &mut self.observer)
             }
+            // The shard is loading, or the record downgrades a consumer group. In a downgrade, the classic group in
+            // memory is missing or only holds the offsets, so it has fewer members than the record.
             _ => {
                 let mut group = restore(detach(id), value);
                 for (member, protocols) in std::mem::take(&mut self.downgraded_protocols) {

@@ -15,6 +15,8 @@ type PartitionId = (Uuid, i32);
 /// Computes one target assignment per member, in the order of `members`. `partitions` has the
 /// partitions to assign, whose state the share coordinator has initialized.
 pub(crate) fn assign(members: &[MemberSpec<'_>], partitions: &Partitions) -> Vec<Partitions> {
+    // First give each partition to one member. The uniform assignor takes partition counts, so it also assigns
+    // uninitialized partitions, which are then removed.
     let counts =
         partitions.iter().filter_map(|(topic, indexes)| Some((*topic, indexes.last()? + 1)));
     let mut targets = Assignor::Uniform.assign(members, &counts.collect());
@@ -24,6 +26,7 @@ pub(crate) fn assign(members: &[MemberSpec<'_>], partitions: &Partitions) -> Vec
             !indexes.is_empty()
         });
     }
+    // A member without a partition shows that its topics have too few. Their subscribers share those topics.
     let idle = members.iter().zip(&targets).filter(|(_, target)| target.is_empty());
     let scarce_topics: BTreeSet<&Uuid> =
         idle.flat_map(|(member, _)| member.topics.iter()).collect();

@@ -499,6 +499,8 @@ impl Machine for ShareCoordinatorShard {
         if self.prune_at.is_none_or(|at| at > now.monotonic) {
             return out;
         }
+        // Each call writes at most one batch: tombstones for deleted topics first, then new snapshots. `prune_at`
+        // stays due until nothing is left to write, so the runtime calls again.
         let is_deleted = |key: &ShareKey| {
             self.image.as_ref().is_some_and(|image| image.topic_by_id(key.topic_id).is_none())
         };

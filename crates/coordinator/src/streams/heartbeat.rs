@@ -405,6 +405,7 @@ impl StreamsGroup {
         let epoch = self.epochs.bumped();
         to.push(records::group(group_id, epoch, self.metadata_hash, self.validated, self.standbys));
         if self.members.len() == 1 {
+            // The group is now empty. With timestamp 0, the next member does not wait for the assignment interval.
             to.push(records::targets(group_id, epoch, 0));
         }
     }

@@ -25,6 +25,7 @@ impl MemberAssignment {
         is_free: impl Fn(&ByteString, i32) -> bool,
     ) -> Self {
         let has_revoked = |tasks: &Assignment| owned.is_some_and(|owned| !owned.overlaps(tasks));
+        // The member epoch in case the member must revoke tasks now. Each completed revocation advances it by one.
         let revocation_epoch = match self.state {
             MemberState::Stable if self.epoch == epoch => return self.clone(),
             MemberState::Unrevoked if !has_revoked(&self.revoking) => return self.clone(),

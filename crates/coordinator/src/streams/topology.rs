@@ -93,7 +93,9 @@ pub(crate) fn is_same(a: &StreamsGroupTopologyValue, b: &StreamsGroupTopologyVal
     a.epoch == b.epoch && canonical(a) == canonical(b)
 }
 
+/// The partition count, replication factor and configs of internal topics, by topic name.
 type Named = BTreeMap<ByteString, (i32, i16, BTreeMap<ByteString, ByteString>)>;
+/// By subtopology id: the source topics, repartition sinks, changelogs, repartition sources and copartition groups.
 type Canonical = BTreeMap<
     ByteString,
     (BTreeSet<ByteString>, BTreeSet<ByteString>, Named, Named, BTreeSet<BTreeSet<ByteString>>),

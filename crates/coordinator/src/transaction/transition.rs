@@ -18,6 +18,8 @@ const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 pub(crate) const KIP_890: i16 = 2;
 /// The timeout that marks a two-phase commit transaction, which never times out (KIP-939).
 pub(crate) const NO_TIMEOUT_MS: i32 = i32::MAX;
+/// The value of a `commit` parameter that aborts the transaction.
+const ABORT: bool = false;
 
 /// The partitions of a transaction.
 pub(crate) type Partitions = BTreeMap<ByteString, BTreeSet<i32>>;
@@ -154,13 +156,14 @@ impl Transaction {
     pub(crate) fn init(&self, init: &Init) -> Result<InitOutcome, Rejection> {
         let is_other =
             init.expected.is_some_and(|(id, epoch)| !self.is_valid_producer_id(id, epoch));
+        // Do not fence while the markers are being written: the producer may already use its next producer id.
         if is_other && self.state.prepared().is_none() {
             return Err(ErrorCode::ProducerFenced.into());
         }
         match self.state {
             TransactionState::Ongoing => {
                 let aborting = if init.bumps_epoch {
-                    self.prepare_bumped(false, init.spare, init.now)?
+                    self.prepare_bumped(ABORT, init.spare, init.now)?
                 } else {
                     self.prepare_fenced(init.now)
                 };
@@ -340,7 +343,7 @@ impl Transaction {
         if !bumps_epoch {
             return self.prepare_fenced(now);
         }
-        self.prepare_bumped(false, None, now).unwrap_or_else(|_| Self {
+        self.prepare_bumped(ABORT, None, now).unwrap_or_else(|_| Self {
             last_epoch: self.epoch,
             client_version: KIP_890,
             ..self.prepare_fenced(now)
@@ -413,10 +416,11 @@ impl Transaction {
         Self {
             epoch: next(self.epoch),
             last_epoch: ProducerEpoch::NONE,
-            ..self.prepare(false, now)
+            ..self.prepare(ABORT, now)
         }
     }
 
+    /// Moves to PrepareCommit or PrepareAbort with KIP-890's epoch bump. An exhausted epoch needs the `spare` id.
     fn prepare_bumped(
         &self,
         commit: bool,

@@ -76,6 +76,7 @@ impl GroupCoordinatorShard {
             group.remove(group_id, member_id, &self.topics, &mut out.records);
             return Ok(response);
         }
+        // Members share partitions, so the previous member epoch is valid whatever the sender still consumes.
         group.resolve_member(sender(request), self.config.share.size_max, || true)?;
         let times = self.config.share.of(&image, group_id);
         let plan = Plan { group, image: &image, topics: &self.topics, now: ctx.now };
@@ -186,6 +187,7 @@ impl ShareGroup {
         let hash = names.map_or(self.metadata_hash, |names| topics.metadata_hash(&names));
         records.group(self.epochs.bumped(), hash);
         if self.members.len() == 1 {
+            // The group is now empty. With timestamp 0, the next member does not wait for the assignment interval.
             records.assignment(self.epochs.bumped(), 0);
         }
     }
@@ -244,7 +246,7 @@ impl Plan<'_> {
         let progress = current.map_or(Progress::default(), |current| current.progress);
         // Compare the assignments on every heartbeat, because another member's heartbeat may have
         // changed this member's target assignment.
-        let is_new = current.is_none_or(|current| current.assigned != *target);
+        let has_other_partitions = current.is_none_or(|current| current.assigned != *target);
         if progress.epoch != assignment_epoch || before.is_none() {
             let progress = Progress {
                 epoch: assignment_epoch,
@@ -252,14 +254,14 @@ impl Plan<'_> {
                 ..Progress::default()
             };
             records.current(id, Some((progress, target)));
-        } else if is_new {
+        } else if has_other_partitions {
             records.current(id, Some((progress, target)));
         }
         let has_missed_response = request.member_epoch != progress.epoch;
         let sends_assignment = request.member_epoch == JOIN_EPOCH
             || has_missed_response
             || request.subscribed_topic_names.is_some()
-            || is_new;
+            || has_other_partitions;
         Outcome {
             epoch: assignment_epoch,
             assignment: sends_assignment.then(|| assignment(target)),

@@ -46,6 +46,7 @@ struct Search {
     /// Whether a task may go only to the process that last ran it, or to those other processes that
     /// have the most recent local state for the task.
     newest_only: bool,
+    /// Whether a member may get one task more than the quota.
     may_exceed: bool,
     /// The members that the assignor has already tried to unload to make room for a task, so that
     /// it does not try them again. The `bool` is true if the member previously owned the task that
@@ -68,6 +69,11 @@ impl<'a> Placer<'a, '_> {
         self.placement.of(member).len() < self.quota + usize::from(may_exceed && self.extras > 0)
     }
 
+    /// Whether the member is below the quota, or may get one of the `extras`.
+    fn can_take_task(&self, member: Member) -> bool {
+        self.has_capacity(member, true)
+    }
+
     fn add(&mut self, member: Member, task: &'a Task) {
         self.extras -= usize::from(self.placement.of(member).len() == self.quota);
         self.placement.add(member, task);
@@ -75,7 +81,7 @@ impl<'a> Placer<'a, '_> {
 
     /// Assigns a task to its previous owner if that member has capacity. Returns whether it did.
     fn keep(&mut self, task: &'a Task) -> bool {
-        let Some(owner) = task.owner.filter(|owner| self.has_capacity(*owner, true)) else {
+        let Some(owner) = task.owner.filter(|owner| self.can_take_task(*owner)) else {
             return false;
         };
         self.add(owner, task);
@@ -136,7 +142,7 @@ impl<'a> Placer<'a, '_> {
             let Some(process) = processes.get_mut(member.process) else { continue };
             process.members += 1;
             process.tasks += held.len();
-            if self.has_capacity(*member, true) {
+            if self.can_take_task(*member) {
                 let count = held.iter().filter(|task| Some(task.id.0) == subtopology).count();
                 process.candidates.push(Reverse((count, held.len(), *member)));
             }
@@ -152,7 +158,7 @@ impl<'a> Placer<'a, '_> {
         while let Some(Reverse((count, _, held, member))) = best.pop()
             && let Some(process) = processes.get_mut(member.process)
         {
-            if self.has_capacity(member, true) {
+            if self.can_take_task(member) {
                 let Some(task) = tasks.next() else { return };
                 self.add(member, task);
                 process.tasks += 1;
