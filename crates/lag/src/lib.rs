@@ -225,6 +225,7 @@ impl<'a> Measurement<'a> {
             wanted.entry(position.id).or_default();
         }
         let promises = self.broker.lag_lookups().leader_offsets(wanted);
+        // The first promise holds the partitions that this node leads.
         self.is_remote |= promises.len() > 1;
         let results = self.wait(&promises, LEADER_TIMEOUT_MS);
         let found: Found = results.into_iter().flatten().flatten().collect();
