@@ -16,6 +16,8 @@ use crate::record::VersionedMessage;
 
 /// The size limit of a metadata batch, as in Kafka. A batch with a single record may exceed it.
 pub const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// An upper bound on the bytes that a record takes in a batch besides its value.
+const RECORD_OVERHEAD_MAX: usize = 32;
 
 /// The log position and timestamp of the batches to encode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,7 +98,7 @@ pub fn write_batches(
     for record in records {
         let value = record.record.encode(record.version)?;
         let full = |b: &BatchBuilder| {
-            b.count() > 0 && b.uncompressed_size() + value.len() + 32 > bytes_max
+            b.count() > 0 && b.uncompressed_size() + value.len() + RECORD_OVERHEAD_MAX > bytes_max
         };
         if let Some(builder) = open.take_if(|builder| full(builder)) {
             done.push(finish(builder)?);

@@ -178,6 +178,7 @@ fn alter(
         if healthy.is_empty() {
             return Err(ErrorCode::IneligibleReplica);
         }
+        // Drop the replicas with a failed or stalled disk, so that none is elected, unless acks=all needs them.
         if healthy.len() >= change.min_isr {
             change.isr = healthy;
         }

@@ -16,6 +16,9 @@ use crate::early_fencing::Guards;
 use crate::image::BrokerRegistration;
 use crate::record::VersionedMessage;
 
+/// The value of a BrokerRegistrationChangeRecord's `fenced` field that unfences the broker.
+const UNFENCE: i8 = -1;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Fenced,
@@ -111,7 +114,9 @@ fn next_state(
         State::ControlledShutdown => {
             let done = !env.image.has_leaderships(broker.id)
                 && env.heartbeats.may_shut_down(broker.id, env.image, |id| {
-                    env.disks.is_blocked(id, false, env.ctx.now.monotonic)
+                    // The shutdown awaits only active brokers.
+                    let is_fenced = false;
+                    env.disks.is_blocked(id, is_fenced, env.ctx.now.monotonic)
                 });
             if done { State::ShutdownNow } else { State::ControlledShutdown }
         }
@@ -147,7 +152,7 @@ fn records(
     let mut records = Vec::new();
     match (current_state(broker), next) {
         (State::Fenced, State::Unfenced) => {
-            records.push(change(broker, |record| record.fenced = -1));
+            records.push(change(broker, |record| record.fenced = UNFENCE));
             records.append(&mut elect_on_unfence(env, broker.id));
         }
         (State::Unfenced | State::ControlledShutdown, State::Fenced | State::ShutdownNow) => {

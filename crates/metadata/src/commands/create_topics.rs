@@ -188,6 +188,7 @@ fn create(
     let restored = check_restore(env, topic, &configs)?;
     let id = restored.map_or_else(|| new_topic_id(env), |restored| restored.id);
     let mut records = vec![topic_record(&topic.name, id)];
+    // The restored segments contain producer ids, which this cluster must not allocate again.
     let allocated = env.image.producer_id_block().map_or(0, |block| block.next);
     if let Some(next_producer_id) =
         restored.map(|it| it.next_producer_id).filter(|next| *next > allocated)

@@ -121,11 +121,12 @@ pub(super) fn elect_recovered(
     }
     let Some(image) = env.image_after(earlier) else { return Vec::new() };
     let is_starting = |id| {
-        !image.is_alive(id)
+        let is_fenced = !image.is_alive(id);
+        is_fenced
             && image.broker(id).is_some_and(|it| {
                 env.heartbeats.has_valid_session(it, now, env.config.session_timeout)
             })
-            && !env.disks.is_blocked(id, true, now)
+            && !env.disks.is_blocked(id, is_fenced, now)
     };
     let timeout_ms = env.config.broker.get(keys::OTTLA_UNCLEAN_RECOVERY_TIMEOUT_MS);
     let timeout = u64::try_from(timeout_ms).ok().map(Duration::from_millis);

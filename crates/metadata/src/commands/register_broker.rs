@@ -19,6 +19,9 @@ use crate::record::VersionedMessage;
 use crate::recovery_history::PastRecovery;
 use crate::synced_topics::SyncedTopics;
 
+/// A broker epoch that matches no registration, so that the replica counts as having lost records.
+const NO_INTACT_EPOCH: i64 = -1;
+
 impl Run for BrokerRegistrationRequest {
     type Response = BrokerRegistrationResponse;
 
@@ -46,18 +49,22 @@ impl Run for BrokerRegistrationRequest {
             _ => {
                 env.recovery.forget(id);
                 env.disks.forget(id);
-                // The ISRs of a recovered controller may be older than the shutdown.
+                // An offline recovery may have restored ISRs that are older than the broker's shutdown, so a
+                // broker epoch from before that recovery proves nothing.
                 let first_epoch = PastRecovery::latest(env.image).map_or(0, |it| it.start.0);
                 let synced = SyncedTopics::read(self).unwrap_or_default();
                 let damaged = DamagedReplicas::read(self);
                 records = remove_replicas(env, env.image, id, |key, partition| {
                     let intact_epoch = match &damaged {
-                        Some(damaged) if damaged.partitions.contains(&(key.topic, key.index)) => -1,
+                        Some(damaged) if damaged.partitions.contains(&(key.topic, key.index)) => {
+                            NO_INTACT_EPOCH
+                        }
                         Some(damaged) => damaged.broker_epoch,
                         None if synced.ids.contains(&key.topic) => synced.broker_epoch,
                         None => self.previous_broker_epoch,
                     };
-                    let intact_epoch = if intact_epoch < first_epoch { -1 } else { intact_epoch };
+                    let intact_epoch =
+                        if intact_epoch < first_epoch { NO_INTACT_EPOCH } else { intact_epoch };
                     Some(departure(self, intact_epoch, env.image, partition))
                 });
             }

@@ -240,6 +240,7 @@ impl Detector {
         self.is_enabled && image.broker_count() >= BROKERS_MIN
     }
 
+    /// Whether the cluster uses early fencing now, which needs every unfenced broker to support reachability checks.
     fn is_active(&self, image: &Image) -> bool {
         let takes_part = |broker: &BrokerRegistration| {
             self.peers.get(&broker.id).and_then(|peer| peer.takes_part).unwrap_or(self.was_active)

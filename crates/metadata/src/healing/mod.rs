@@ -281,6 +281,8 @@ impl Healer {
                 |change: &mut Change| step.moves() < moves_max || change.adding().next().is_none();
             let Some(change) = self.changes.pop_front_if(has_slot) else { break };
             has_skipped |= !step.start(&change);
+            // A used-up plan is normally replaced when a move ends. Do not wait for that if a change was skipped,
+            // or if no move is open.
             if self.changes.is_empty() && (has_skipped || step.moves() == 0) {
                 self.planned = None;
             }

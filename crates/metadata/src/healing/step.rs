@@ -24,6 +24,8 @@ const THROTTLED_REPLICAS: &str = "follower.replication.throttled.replicas";
 
 /// The limit on all moves, which keeps the ledger within the size of a config value.
 const LEDGER_MOVES_MAX: usize = 400;
+/// Automatic reassignments never change a partition's replication factor.
+const FACTOR_MAY_CHANGE: bool = false;
 
 pub(super) struct Step<'a> {
     /// A working copy of the metadata image. Reassignment and topic throttle records are applied to
@@ -133,8 +135,14 @@ impl<'a> Step<'a> {
             };
             target.retain(|id| *id != lost);
             target.push(source.0);
-            let redirected =
-                reassign(&self.image, self.config, topic, own_move.partition, Some(&target), false);
+            let redirected = reassign(
+                &self.image,
+                self.config,
+                topic,
+                own_move.partition,
+                Some(&target),
+                FACTOR_MAY_CHANGE,
+            );
             if let Ok(record) = redirected {
                 self.ledger.filled.remove(&lost);
                 self.push(record);
@@ -159,7 +167,8 @@ impl<'a> Step<'a> {
             return false;
         }
         let topic_id = topic.id;
-        let Ok(record) = reassign(&self.image, self.config, topic, index, Some(&change.to), false)
+        let Ok(record) =
+            reassign(&self.image, self.config, topic, index, Some(&change.to), FACTOR_MAY_CHANGE)
         else {
             return false;
         };
@@ -230,7 +239,8 @@ impl<'a> Step<'a> {
     /// original replicas is in the ISR.
     fn cancel(&mut self, own_move: Move) -> bool {
         let Some(topic) = self.image.topic_by_id(own_move.topic) else { return true };
-        let canceled = reassign(&self.image, self.config, topic, own_move.partition, None, false);
+        let canceled =
+            reassign(&self.image, self.config, topic, own_move.partition, None, FACTOR_MAY_CHANGE);
         let Ok(record) = canceled else { return false };
         self.push(record);
         true
