@@ -108,7 +108,9 @@ pub(crate) fn convert(
     let last = batches(&out.bytes).flatten().filter(|it| !it.header().is_control()).last();
     out.sample = last.and_then(|batch| Some(sample(&records(&batch, &LIMITS).ok()?.next()?.ok()?)));
     out.fetched_end = end;
-    if markers == Markers::Omitted || (0..=end).contains(&data.high_watermark) {
+    let reaches_high_watermark = (0..=end).contains(&data.high_watermark);
+    if markers == Markers::Omitted || reaches_high_watermark {
+        // A batch to copy may never follow, so the remaining offsets cannot wait for one.
         out.cover_until(end)?;
     } else {
         // The log start offset can follow the source's only below the log end offset.
@@ -165,6 +167,7 @@ impl Converted {
     /// Advances the end without records, with empty batches like those that compaction leaves.
     fn cover_until(&mut self, end: i64) -> Outcome {
         let start = std::mem::replace(&mut self.end, end);
+        // A range that is too wide for one batch gets a batch for its first offset, and one for its last.
         let is_wide = end - start > COVER_MAX;
         let ranges =
             if is_wide { [start..start + 1, end - 1..end] } else { [start..end, end..end] };

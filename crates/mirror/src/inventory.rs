@@ -56,6 +56,7 @@ impl Inventory {
             let Some(id) = layout.topics.get(&name).map(|topic| topic.id) else { continue };
             let is_named = selection.names.contains(&name);
             let is_admitted = selection.admits(&name)?;
+            // A failed description is an error only for a topic that is named, or that the checkpoints do not rule out.
             let may_be_mirrored =
                 store.checkpoints.contains_key(&(id, 0)) || store.checkpoints.is_empty();
             let is_relevant = is_admitted && (is_named || may_be_mirrored);

@@ -30,10 +30,10 @@ pub async fn forced(
     if promoter.topics.is_empty() {
         return Ok(promoter.report);
     }
-    promoter.warn("the lag is unknown", loaded);
+    promoter.warn_on_error("the lag is unknown", loaded);
     promoter.set_state(Active, Some(Promoting)).await?;
     let confirmed = promoter.await_state(Some(Promoting)).await;
-    promoter.warn("a mirror may have appended after the recorded end", confirmed);
+    promoter.warn_on_error("a mirror may have appended after the recorded end", confirmed);
 
     let layout = Layout::read(promoter.destination, &promoter.selection).await?;
     let ends = offsets::list(promoter.destination, layout.partitions(), Bound::LogEnd).await;
@@ -77,7 +77,7 @@ pub async fn forced(
         }
     }
     let recorded = promoter.record(promotions).await;
-    promoter.warn("`ottla mirror verify` cannot compare the topics", recorded);
+    promoter.warn_on_error("`ottla mirror verify` cannot compare the topics", recorded);
     promoter.finish().await
 }
 
@@ -122,12 +122,14 @@ fn with_lag(
 }
 
 fn moved(group: &str, name: &TopicPartition, offset: i64) -> String {
-    format!("the committed offset of group {group} was outside the log of {name}, and the group \
-        now starts at offset {offset}")
+    format!(
+        "the committed offset of group {group} was outside the log of {name}, and the group \
+        now starts at offset {offset}"
+    )
 }
 
 impl Promoter<'_> {
-    fn warn(&mut self, consequence: &str, result: Outcome) {
+    fn warn_on_error(&mut self, consequence: &str, result: Outcome) {
         self.report
             .warnings
             .extend(result.err().map(|failure| format!("{consequence}: {failure}")));
@@ -171,6 +173,6 @@ impl Promoter<'_> {
         }
         failures
             .into_iter()
-            .for_each(|it| self.warn("a group's offset may be out of range", Err(it)));
+            .for_each(|it| self.warn_on_error("a group's offset may be out of range", Err(it)));
     }
 }
