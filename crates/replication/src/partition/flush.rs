@@ -99,6 +99,7 @@ impl Partition {
         let mut state = self.state.lock();
         let remains =
             state.log.flushed_offset() < state.log.log_end_offset() && state.removed.is_none();
+        // If a flush has completed meanwhile, the age of the remaining records counts from `now`.
         state.unsynced_since = match state.unsynced_since {
             Some(since) if remains && state.log.last_flush() < since => Some(since),
             _ => remains.then_some(now.monotonic),

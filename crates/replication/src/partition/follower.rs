@@ -109,11 +109,12 @@ impl Partition {
             if leader.log_start > previous_start {
                 state.log.set_low_on_space(self.directory.load().is_low_on_space());
             }
-            let mut flush = Ok(false);
+            // A full disk is reported only at the end, once the leader's offsets are adopted.
+            let mut needs_flush = Ok(false);
             // The new log start offset empties a superseded log, and the next fetch restarts it at this batch.
             if !records.is_empty() && !state.is_superseded(records, leader.log_start) {
                 let appended = state.append_fetched(records, leader, now);
-                flush = match appended.map_err(|error| self.append_failed(error)) {
+                needs_flush = match appended.map_err(|error| self.append_failed(error)) {
                     Ok(has_rolled) => Ok(self.after_append(state, has_rolled, now)),
                     // Retention needs the leader's offsets to free space.
                     Err(full @ PartitionError::DiskFull(_)) => Err(full),
@@ -133,7 +134,7 @@ impl Partition {
                 state.take_waiters(wakes);
                 self.directory.load().changed.high_watermark();
             }
-            Ok(Replicated { log: state.follower_log(), previous_start, needs_flush: flush? })
+            Ok(Replicated { log: state.follower_log(), previous_start, needs_flush: needs_flush? })
         })
     }
 
@@ -186,7 +187,8 @@ impl Partition {
         // The producer state at a remote-only offset is unknown, so such a truncation empties the log.
         let end = state.log.restart_offset(end).unwrap_or(end);
         // A truncation removes the whole batch that contains `end`.
-        let batch = state.log.read(end, 1, log_end, true);
+        let at_least_one_batch = true;
+        let batch = state.log.read(end, 1, log_end, at_least_one_batch);
         let end = batch.map_or(end, |batch| batch.base_offset.min(end));
         state.truncating_to = Some(end);
         let directory = self.directory();
@@ -220,7 +222,8 @@ impl Partition {
     }
 
     /// Handles a fetch offset outside the leader's log, `start..end`: truncates to `end`, or empties the log
-    /// and restarts it at `start`. `released_end` is the leader's, if it is below `start`.
+    /// and restarts it at `start`. `released_end` is the leader's [`Log::released_end`], if it is below
+    /// `start`: remote storage may hold retained records from there on.
     pub(crate) fn truncate_to_range(
         &self,
         start: Offset,

@@ -459,10 +459,10 @@ impl Partition {
     /// Wakes all waiting requests. Returns false instead if the lock is taken, as a hung write may hold it.
     pub(crate) fn try_wake(&self) -> bool {
         let mut wakes = Wakes::default();
-        let is_locked =
+        let has_woken =
             self.state.try_lock().map(|mut state| state.take_waiters(&mut wakes)).is_some();
         wakes.deliver();
-        is_locked
+        has_woken
     }
 
     /// Checks that the ISR is large enough for a produce with `acks=all`.
@@ -509,7 +509,7 @@ impl Partition {
 
     /// Swaps the log with its `copy` in `directory`, if `take_over` confirms that the copy is complete and
     /// renamed. Call `suspend_flushes` first. Returns true after a swap: `copy` is then the old log, and the
-    /// caller must request a flush. After `hold_flushes`, it must submit one without a request.
+    /// caller must request a flush. After the deprecated `hold_flushes`, it must submit one without a request.
     ///
     /// # Errors
     /// The error of `take_over`; the log is then unchanged.

@@ -81,10 +81,12 @@ impl Partition {
         if markers.is_empty() {
             return Ok(());
         }
+        // The markers keep the producers' epochs, unlike those of `transaction.version` 2 (KIP-890).
+        let is_epoch_bumped = false;
         for marker in &markers {
             state
                 .log
-                .append_marker(marker, false, state.leader_epoch, now)
+                .append_marker(marker, is_epoch_bumped, state.leader_epoch, now)
                 .map_err(|error| self.append_failed(error))?;
             tracing::warn!(partition = %self.name, "aborted the transaction of producer {}, whose end is not in remote storage", marker.producer_id);
         }
