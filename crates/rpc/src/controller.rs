@@ -289,7 +289,9 @@ impl ControllerChannel {
         if is_final {
             return;
         }
-        if attempt == pending.attempt {
+        // The failure of an earlier attempt must not disturb a later one, which went to a new controller.
+        let is_latest_attempt = attempt == pending.attempt;
+        if is_latest_attempt {
             pending.sent_to = None;
             pending.retry_at = self.runtime.monotonic().plus(RETRY_BACKOFF);
         }
@@ -337,6 +339,7 @@ impl ControllerChannel {
                 tracing::error!("failed to encode a request to the controller: {error}");
                 return Promise::completed(Err(ErrorCode::UnknownServerError));
             }
+            // An internal command has no request, so only this node's own controller can run it.
             None => return Promise::completed(Err(ErrorCode::NotController)),
         };
         let promise = Promise::new();
