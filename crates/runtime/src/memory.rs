@@ -2,8 +2,8 @@
 
 const MIB: u64 = 1 << 20;
 
-/// A node's memory budgets. They add up to less than half of the node's memory. The rest is left for
-/// expensive requests, connections, metadata and the page cache.
+/// A node's memory budgets. Apart from the schema registry's limit, they add up to less than half of the node's
+/// memory. The rest is left for expensive requests, connections, metadata and the page cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryPlan {
     limit: u64,
