@@ -66,6 +66,7 @@ fn is_topic(acl: &Acl) -> bool {
     acl.resource_type == ResourceType::Topic.code()
 }
 
+/// Replaces the name with the wildcard, so that a validation covers only the other fields.
 fn without_name(acl: &Acl) -> Acl {
     Acl {
         resource_name: EVERY_NAME.to_owned(),

@@ -81,6 +81,7 @@ impl Parser<'_> {
             return Ok(Type::Primitive(primitive, properties(json, TYPE_KEYS)));
         }
         let mut inner = |key| self.kind(required(json, key, Some)?, namespace).map(Box::new);
+        // Only an object can define a type. A bare string, even "array", refers to a named one.
         Ok(match json.members().map(|_| name) {
             Some("array") => Type::Array(inner("items")?, properties(json, TYPE_KEYS)),
             Some("map") => Type::Map(inner("values")?, properties(json, TYPE_KEYS)),

@@ -89,6 +89,7 @@ fn check_name(rule: &str, name: &str, budget: &Budget<'_>) -> Result<()> {
     Ok(())
 }
 
+/// Whether `value` is a valid default for the type.
 pub(super) fn is_value(
     schema: &Schema,
     kind: &Type,
@@ -118,7 +119,8 @@ pub(super) fn is_value(
             all(members.values().map(|item| is_value(inner, item)))
         }
         (Type::Union(branches), ..) => {
-            Ok(!all(branches.iter().map(|branch| Ok(!is_value(branch, value)?)))?)
+            let fits_no_branch = all(branches.iter().map(|branch| Ok(!is_value(branch, value)?)))?;
+            Ok(!fits_no_branch)
         }
         (_, Some(Body::Record { fields, .. }), Json::Object(members)) => {
             all(fields.iter().map(|(name, field)| {

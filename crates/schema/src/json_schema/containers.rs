@@ -131,6 +131,7 @@ impl Checker<'_> {
         Ok(())
     }
 
+    /// Compares what the reader and the writer, in that order, allow for undeclared members.
     fn additional(
         &mut self,
         both: [Additional; 2],

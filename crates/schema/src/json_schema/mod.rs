@@ -27,6 +27,7 @@ pub(crate) struct Schema {
     nodes: Vec<Node>,
     with_default: BTreeSet<Id>,
     /// The nodes whose type only their keywords imply. They accept the values of all other types.
+    /// A [`Node::Const`] in this set stands for an unresolved `$ref`, and holds its text.
     untyped: BTreeSet<Id>,
     /// The keywords of each node that the graph does not represent.
     unsupported: BTreeMap<Id, Vec<&'static str>>,

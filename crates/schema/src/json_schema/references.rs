@@ -142,6 +142,7 @@ fn join(base: &str, uri: &str) -> String {
         return uri.to_owned();
     }
     let mut parts: Vec<&str> = base.split('/').collect();
+    // `scheme://host` splits into three parts, which no path may remove.
     let authority = if base.contains("://") { 3 } else { 0 };
     parts.truncate(if uri.starts_with('/') { authority } else { authority.max(parts.len() - 1) });
     for part in uri.trim_start_matches('/').split('/') {

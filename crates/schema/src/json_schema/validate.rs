@@ -85,11 +85,13 @@ impl<'a> Validator<'a> {
                 let Some(pattern) = pattern else { return Ok(()) };
                 return require(self.is_match(pattern, text)? != Some(false), "pattern");
             }
+            // The parser stores an unresolved `$ref` as an untyped constant.
             (Node::Const(reference), _)
                 if self.schema.untyped.contains(&self.schema.target(id)) =>
             {
                 return self.external(reference, value);
             }
+            // Without `type`, the keywords of one type do not restrict a value of another.
             _ if self.schema.untyped.contains(&self.schema.target(id)) => true,
             (Node::Enum(values), _) => values.contains(&identity(value)),
             (Node::Const(expected), _) => *expected == identity(value),

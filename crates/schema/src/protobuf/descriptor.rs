@@ -14,6 +14,8 @@ use crate::budget::{Budget, Error, Result, reject};
 use crate::records::protobuf_limits;
 
 const TYPE_GROUP: i64 = 10;
+const LABEL_REQUIRED: i64 = 2;
+const LABEL_REPEATED: i64 = 3;
 
 /// A message of `descriptor.proto`. The generated types would drop the extensions in its options.
 #[derive(Clone, Copy)]
@@ -52,6 +54,7 @@ pub(super) fn decode(bytes: &[u8], pool: &DescriptorPool, budget: &Budget<'_>) -
 }
 
 impl<'a> Node<'a> {
+    /// `None` for a field that is not set, whose default the library returns as an owned value.
     fn get(self, field: &str) -> Option<&'a Dynamic> {
         match self.0.get_field_by_name(field)? {
             Cow::Borrowed(value) => Some(value),
@@ -192,8 +195,8 @@ impl<'a> Node<'a> {
         let group = group.map(|index| Box::new(siblings.remove(index)));
         Field {
             label: match self.number("label") {
-                2 => Some("required"),
-                3 => Some("repeated"),
+                LABEL_REQUIRED => Some("required"),
+                LABEL_REPEATED => Some("repeated"),
                 _ => (!is_proto3 || self.is_set("proto3_optional")).then_some("optional"),
             },
             key: None,

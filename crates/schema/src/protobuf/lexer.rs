@@ -157,6 +157,7 @@ pub(super) fn unquote<'a>(text: &'a str, bytes: &mut Vec<u8>) -> Option<&'a str>
                     let code = digits(&mut rest, 16, if letter == b'u' { 4 } else { 8 })?;
                     bytes.extend(char::from_u32(code)?.encode_utf8(&mut [0; 4]).bytes());
                 }
+                // The escapes from `\a` to `\r` have the consecutive codes 7 to 13.
                 letter => bytes.push(
                     (7..)
                         .zip(b"abtnvfr")

@@ -135,7 +135,8 @@ impl Linker<'_> {
             return Ok(());
         }
         self.budget.allocate(4 * scope.len())?;
-        kind.absolute = self.symbols.resolve(scope, &kind.written, false);
+        let is_extension = false;
+        kind.absolute = self.symbols.resolve(scope, &kind.written, is_extension);
         if kind.absolute.is_none() && self.origin == Origin::New {
             let name = &kind.written;
             let message = format!(

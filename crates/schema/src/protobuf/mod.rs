@@ -71,13 +71,15 @@ impl Schema {
         }
     }
 
-    /// `keeps_custom_options` applies to a schema that was sent as a descriptor.
+    /// Prints [`Form::Comparable`]. With `keeps_custom_options`, a schema that was sent as a descriptor is decoded
+    /// again, because the first decoding dropped its custom options.
     pub(crate) fn print_comparable(
         &self,
         keeps_custom_options: bool,
         budget: &Budget<'_>,
     ) -> Result<String> {
         let symbols = &self.symbols;
+        // If the extensions do not compile, there is no pool, and custom options keep their spelling.
         let pool = match symbols.has_extensions().then(|| self.options_pool(budget)).transpose() {
             Err(Error::Invalid(_) | Error::Limit(_)) => None,
             pool => pool?,

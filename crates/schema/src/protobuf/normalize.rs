@@ -42,13 +42,15 @@ impl Normalizer<'_> {
     fn message(&self, scope: &str, message: &mut Message) {
         // Groups are numbered after the messages, in the order of their fields.
         let groups = message.nested().len() - message.messages.len();
+        let may_reorder_fields = groups < 2;
         if groups == 0 {
+            // Only the trailing entry types become maps: removing any other would renumber the messages after it.
             let entries = map_entries(scope, message);
-            let last = (0..message.messages.len())
+            let trailing = (0..message.messages.len())
                 .rev()
                 .map_while(|at| Some((at, *entries.get(&at)?)))
                 .collect();
-            collapse_maps(message, &last);
+            collapse_maps(message, &trailing);
         }
         let mut extends = BTreeMap::<String, Vec<Field>>::new();
         for Extend { target, fields } in message.extends.drain(..) {
@@ -60,7 +62,7 @@ impl Normalizer<'_> {
                 .map(|(target, fields)| Extend { target: TypeName::new(target), fields }),
         );
         for fields in message.field_lists() {
-            if groups < 2 {
+            if may_reorder_fields {
                 fields.sort_by_key(|field| field.number);
             }
             for field in fields {
@@ -71,7 +73,7 @@ impl Normalizer<'_> {
                 }
             }
         }
-        if groups < 2 {
+        if may_reorder_fields {
             message.oneofs.sort_by_key(|oneof| oneof.fields.first().map(|field| field.number));
         }
         split_and_sort(&mut message.reserved);

@@ -99,8 +99,8 @@ impl<'a> Authorizer<'a> {
             // The paths by id and GUID come first, so a denial names no reference of a schema that is itself denied.
             for (path, cached) in lookup.served.iter() {
                 // A reference may have been soft-deleted since, and still describes the records.
-                let is_live = path.starts_with("subjects/") && !path.contains('?');
-                let query = if is_live { "?deleted=true" } else { "" };
+                let omits_soft_deleted = path.starts_with("subjects/") && !path.contains('?');
+                let query = if omits_soft_deleted { "?deleted=true" } else { "" };
                 if digest(&request(&format!("{path}{query}"))?) != *cached {
                     return Err("the schema with this id has changed; try again in a minute".into());
                 }

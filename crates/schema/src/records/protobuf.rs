@@ -48,6 +48,7 @@ impl Schema {
                 .or_else(|| find(format!(".{}", name.trim_start_matches('.')))),
             None => messages.first_key_value(),
         }?;
+        // `[0]` has no count, so its one byte reads as the empty list. Doubling a number is its zigzag encoding.
         let count = (*indexes != [0]).then_some(indexes.len());
         count.iter().chain(indexes).for_each(|number| encode_varint(2 * *number as u64, prefix));
         descriptors.get_message_by_name(name)

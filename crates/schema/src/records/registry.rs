@@ -120,6 +120,7 @@ impl Registry {
         }
         let is_replaced = match lookup.found {
             Ok(_) => true,
+            // A lookup that runs out of time is invalid too, but proves nothing about the schema.
             Err(LookupError::Invalid(_)) => !is_late(),
             Err(_) => false,
         };
@@ -139,11 +140,15 @@ impl Registry {
     ) -> Result<Vec<String>, LookupError> {
         let source = self.source();
         // Without references, a GUID has the same meaning in every context.
-        let has_scope = matches!(id, SchemaId::Id(_))
+        let depends_on_context = matches!(id, SchemaId::Id(_))
             || SchemaResponse::get(source, &schema_path(*id, subject, None), is_late)?
                 .references
                 .is_some_and(|all| !all.is_empty());
-        if has_scope { Locator { source, subject, is_late }.contexts(*id) } else { Ok(Vec::new()) }
+        if depends_on_context {
+            Locator { source, subject, is_late }.contexts(*id)
+        } else {
+            Ok(Vec::new())
+        }
     }
 }
 
