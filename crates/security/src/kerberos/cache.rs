@@ -22,6 +22,7 @@ impl Cache {
     pub fn parse(file: &[u8]) -> Result<Self, KerberosError> {
         let mut rest = match file {
             [5, 4, rest @ ..] => {
+                // Skip the header that format 4 adds.
                 let (len, rest) = rest.split_first_chunk().unwrap_or((&[0; 2], rest));
                 rest.get(u16::from_be_bytes(*len).into()..).unwrap_or_default()
             }
@@ -33,7 +34,7 @@ impl Cache {
         let is_format_3 = file.get(1) == Some(&3);
         let mut tickets = Vec::new();
         while !rest.is_empty() {
-            tickets.extend(ticket(&mut rest, is_format_3).ok_or_else(|| truncated.clone())?);
+            read_entry(&mut rest, is_format_3, &mut tickets).ok_or_else(|| truncated.clone())?;
         }
         Ok(Self { client, tickets })
     }
@@ -69,20 +70,22 @@ fn principal(rest: &mut &[u8]) -> Option<Principal> {
     Some(Principal { parts, realm })
 }
 
-/// Reads one entry. Returns `None` if it is truncated, and `Some(None)` if it is not a usable
-/// ticket.
-fn ticket(rest: &mut &[u8], is_format_3: bool) -> Option<Option<Ticket>> {
+/// Reads one entry, and adds it to `tickets` if it is a usable ticket. Returns `None` if it is truncated.
+fn read_entry(rest: &mut &[u8], is_format_3: bool, tickets: &mut Vec<Ticket>) -> Option<()> {
     let client = principal(rest)?;
     let service = principal(rest)?;
     let kind = rest.try_get_u16().ok()?;
     if is_format_3 {
+        // Format 3 repeats the encryption type.
         rest.try_get_u16().ok()?;
     }
     let key = Key::new(kind.into(), data(rest)?);
-    let times = [(); 4].map(|()| rest.try_get_u32().ok());
-    let ends_s = times.get(2).copied()??.into();
+    let [_authenticated, _starts, ends, _renewable_until] =
+        [(); 4].map(|()| rest.try_get_u32().ok());
+    let ends_s = ends?.into();
     // Skip the user-to-user marker and the ticket flags.
     *rest = rest.get(5..)?;
+    // Skip the addresses and the authorization data: two lists whose items have a type and a value.
     for _ in 0..2 {
         for _ in 0..rest.try_get_u32().ok()? {
             rest.try_get_u16().ok()?;
@@ -90,7 +93,10 @@ fn ticket(rest: &mut &[u8], is_format_3: bool) -> Option<Option<Ticket>> {
         }
     }
     let ticket = decode(data(rest)?, "");
+    // Skip the second ticket, which only user-to-user authentication has.
     data(rest)?;
-    let (Ok(key), Ok(ticket)) = (key, ticket) else { return Some(None) };
-    Some(Some(Ticket { client, service, ends_s, ticket, key }))
+    if let (Ok(key), Ok(ticket)) = (key, ticket) {
+        tickets.push(Ticket { client, service, ends_s, ticket, key });
+    }
+    Some(())
 }

@@ -39,6 +39,7 @@ pub(super) enum Side {
 }
 
 impl Side {
+    /// The key usage of the Wrap tokens that this side sends (RFC 4121, section 2).
     const fn usage(self) -> u32 {
         match self {
             Self::Service => 22,
@@ -46,6 +47,7 @@ impl Side {
         }
     }
 
+    /// The `SentByAcceptor` bit in the flags of those tokens.
     const fn flag(self) -> u8 {
         matches!(self, Self::Service) as u8
     }
@@ -68,7 +70,9 @@ pub struct Context {
     sequence: u64,
 }
 
+/// The `TOK_ID` of a Wrap token.
 const SIGNED: [u8; 2] = [5, 4];
+/// The flag of a Wrap token whose payload is encrypted.
 const SEALED: u8 = 2;
 const HEADER: usize = 16;
 
@@ -82,6 +86,7 @@ impl Context {
         let start = [SIGNED[0], SIGNED[1], self.side.flag(), 0xff];
         let sequence = self.sequence.to_be_bytes();
         self.sequence += 1;
+        // The checksum covers the header with its checksum length (EC) and rotation (RRC) set to zero.
         let sum = self.key.checksum(self.side.usage(), &[message, &start, &[0; 4], &sequence]);
         let [sum_a, sum_b] = (sum.len() as u16).to_be_bytes();
         [&start[..], &[sum_a, sum_b, 0, 0], &sequence, message, &sum].concat()

@@ -141,6 +141,8 @@ impl Key {
         self.bytes.reveal()
     }
 
+    /// Derives the key for one usage and purpose: with `DK` of RFC 3961, section 5.1, for the SHA-1 types, and
+    /// otherwise with `KDF-HMAC-SHA2` of RFC 8009, section 3.
     fn derive(&self, usage: u32, purpose: Purpose) -> Vec<u8> {
         let [a, b, c, d] = usage.to_be_bytes();
         let constant = [a, b, c, d, purpose as u8];

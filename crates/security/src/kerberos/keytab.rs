@@ -40,7 +40,7 @@ impl Keytab {
             rest = after;
             // A negative size marks a deleted entry.
             if size > 0 {
-                entries.extend(read(entry).ok_or_else(|| truncated.clone())?);
+                read_entry(entry, &mut entries).ok_or_else(|| truncated.clone())?;
             }
         }
         Ok(Self(entries))
@@ -96,9 +96,8 @@ impl fmt::Display for Keytab {
     }
 }
 
-/// Reads one entry. Returns `None` if it is truncated, and `Some(None)` if its key is not
-/// supported.
-fn read(mut entry: &[u8]) -> Option<Option<Entry>> {
+/// Reads one entry, and adds it to `entries` if its key is supported. Returns `None` if it is truncated.
+fn read_entry(mut entry: &[u8], entries: &mut Vec<Entry>) -> Option<()> {
     fn text(entry: &mut &[u8]) -> Option<String> {
         let len = entry.try_get_u16().ok()?;
         let (text, rest) = entry.split_at_checked(len.into())?;
@@ -114,10 +113,12 @@ fn read(mut entry: &[u8]) -> Option<Option<Entry>> {
     let kind = entry.try_get_u16().ok()?;
     let len = entry.try_get_u16().ok()?;
     let (key, mut rest) = entry.split_at_checked(len.into())?;
+    // A 32-bit key version may follow. Unless it is zero, it replaces the 8-bit one.
     let version = rest.try_get_u32().ok().filter(|version| *version > 0);
     let key = Key::new(kind.into(), key).ok();
     let version = version.unwrap_or(short_version.into());
-    Some(key.map(|key| Entry { principal: Principal { parts, realm }, version, key }))
+    entries.extend(key.map(|key| Entry { principal: Principal { parts, realm }, version, key }));
+    Some(())
 }
 
 #[cfg(test)]

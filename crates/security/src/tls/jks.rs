@@ -41,10 +41,11 @@ pub(super) fn read(
     let mut store = Jks::default();
     for _ in 0..rest.number()? {
         let kind = rest.number()?;
+        // Skip the entry's alias and creation time.
         rest.text()?;
         rest.take(size_of::<u64>())?;
         match kind {
-            1 => {
+            PRIVATE_KEY_ENTRY => {
                 let protected = rest.bytes()?;
                 let count = rest.number()?;
                 let chain = (0..count).map(|_| rest.certificate(version));
@@ -54,13 +55,15 @@ pub(super) fn read(
                     store.keys.push((unprotect(protected, password)?, chain));
                 }
             }
-            2 => store.trusted.push(rest.certificate(version)?),
+            TRUSTED_CERTIFICATE_ENTRY => store.trusted.push(rest.certificate(version)?),
             _ => return Err(format!("unknown JKS entry type {kind}")),
         }
     }
     Ok(store)
 }
 
+const PRIVATE_KEY_ENTRY: u32 = 1;
+const TRUSTED_CERTIFICATE_ENTRY: u32 = 2;
 const TRUNCATED: &str = "the file is truncated";
 
 struct Reader<'a>(&'a [u8]);
@@ -90,6 +93,7 @@ impl<'a> Reader<'a> {
 
     fn certificate(&mut self, version: u32) -> Result<Vec<u8>, &'static str> {
         if version == 2 {
+            // Skip the name of the certificate type.
             self.text()?;
         }
         self.bytes().map(<[u8]>::to_vec)
