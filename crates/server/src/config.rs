@@ -73,12 +73,12 @@ impl Options {
                 None
             }
         };
-        let chosen = decoded_paths.iter().map(|(key, paths, _)| (key.as_str(), paths.as_str()));
+        let chosen = decoded_paths.iter().map(|it| (it.key.as_str(), it.paths.as_str()));
         let given = overrides.iter().map(|(k, v)| (k.as_str(), v.as_str()));
         let pairs: Vec<_> = chosen.chain(given).collect();
         let (config, mut warnings) =
             BrokerConfig::load_with_providers(text.as_deref(), &pairs, &LocalHost).map_err(fail)?;
-        warnings.extend(decoded_paths.into_iter().map(|(_, _, warning)| warning));
+        warnings.extend(decoded_paths.into_iter().map(|it| it.warning));
         refuse_unsafe(&config).map_err(fail)?;
         if self.config.is_none()
             && zookeeper::lacks_quorum(&self.overrides.iter().cloned().collect())
@@ -193,10 +193,17 @@ fn read(path: &Path) -> Result<Vec<u8>, StartError> {
     std::fs::read(path).map_err(|error| StartError::ConfigFile { path: path.to_path_buf(), error })
 }
 
+/// A directory setting whose UTF-8 and ISO 8859-1 decodings differ.
+struct DecodedPaths {
+    key: String,
+    /// The value with the chosen decoding of each path.
+    paths: String,
+    warning: Warning,
+}
+
 /// Chooses between the UTF-8 and the ISO 8859-1 decoding of each directory setting. Kafka reads the file as
-/// ISO 8859-1, so a node migrated from Kafka has its data under that decoding of the path. Returns the key,
-/// the chosen paths and a warning for each setting whose two decodings differ.
-fn resolve_path_encodings(file: &Decoded) -> Result<Vec<(String, String, Warning)>, ConfigError> {
+/// ISO 8859-1, so a node migrated from Kafka has its data under that decoding of the path.
+fn resolve_path_encodings(file: &Decoded) -> Result<Vec<DecodedPaths>, ConfigError> {
     let Some(in_java) = &file.in_java else { return Ok(Vec::new()) };
     let (ours, javas) = (properties::parse(&file.text)?, properties::parse(in_java)?);
     let mut decoded_paths = Vec::new();
@@ -212,7 +219,7 @@ fn resolve_path_encodings(file: &Decoded) -> Result<Vec<(String, String, Warning
             "{}={} is UTF-8, which Kafka reads as {}; using {used}",
             ours.key, ours.value, javas.value
         );
-        decoded_paths.push((ours.key, used, Warning(warning)));
+        decoded_paths.push(DecodedPaths { key: ours.key, paths: used, warning: Warning(warning) });
     }
     Ok(decoded_paths)
 }

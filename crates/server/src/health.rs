@@ -118,6 +118,7 @@ impl HealthMonitor {
     fn round(&self, peers: &Peers, poller: &mut Poller, greeter: &mut Greeter) -> Option<Duration> {
         let broker = self.broker.upgrade()?;
         let poll = Arc::new(poller.poll(&broker, state::own_wire_report(&broker)));
+        // Discard the poll if the node has stopped meanwhile, because a stop ends it early.
         self.running.lock().as_ref()?;
         *self.poll.lock() = Some((Instant::now(), Arc::clone(&poll)));
         let state = self.state(&broker);

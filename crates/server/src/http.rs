@@ -150,6 +150,8 @@ async fn handle_connection(
         None => (None, Box::new(stream)),
     };
     let router = TowerToHyperService::new(router);
+    // `owes_response` says whether a closed connection gets the status 503 of a queue. That holds before the first
+    // request and while a handler runs, unless the 503 would land inside an earlier response that is partly written.
     let (queue, owes_response) = (slot.table.lock().limits.queue, &AtomicBool::new(true));
     let service = service_fn(|mut request: Request<Incoming>| {
         owes_response.store(slot.is_flushed(), Ordering::Relaxed);
@@ -162,8 +164,8 @@ async fn handle_connection(
         async move {
             let mut response = response.await;
             owes_response.store(false, Ordering::Relaxed);
-            if let (Ok(response), true) = (&mut response, queue.is_some() && !slot.try_keep_alive())
-            {
+            let must_close = queue.is_some() && !slot.try_keep_alive();
+            if must_close && let Ok(response) = &mut response {
                 response
                     .headers_mut()
                     .insert(header::CONNECTION, HeaderValue::from_static("close"));

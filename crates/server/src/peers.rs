@@ -236,8 +236,10 @@ impl PeerConnection {
         timer: &mut ConnectionTimer,
     ) -> Result<Bytes, CallError> {
         let progress = if self.line.expires_in_queue() { None } else { self.last_response };
+        let silent_since = progress.map_or(queued_at, |at| at.max(queued_at));
+        // `response` stays `None` if the request expires in the queue, or times out after it is sent.
         let (mut response, now) = (None, Instant::now());
-        if now - progress.map_or(queued_at, |at| at.max(queued_at)) < timeout {
+        if now - silent_since < timeout {
             let deadline = now + timeout.min(TIMEOUT_MAX);
             response = timer.timeout_at(deadline, pin!(self.request(broker, frame, now))).await;
             if matches!(response, Some(Ok(_))) {

@@ -98,7 +98,8 @@ fn inspect<'a>(loaded: &'a Loaded, scope: Scope<'a>) -> Report<'a> {
     report
 }
 
-/// Runs every check. Returns `None` unless the node starts now and all checks have passed.
+/// Runs every check, and records the results in `report`. Returns `None` unless the node starts now and all checks
+/// have passed. The inner error comes from the plan for formatting, or from assembling the listeners.
 fn run(loaded: &Loaded, report: &mut Report<'_>) -> Option<Result<Prepared, StartError>> {
     use SecurityProtocol::{SaslPlaintext, SaslSsl, Ssl};
     let (config, scope) = (&loaded.config, report.scope());
@@ -158,6 +159,7 @@ fn run(loaded: &Loaded, report: &mut Report<'_>) -> Option<Result<Prepared, Star
         }
     }
     let (keys, authentication, sockets, admin) = (keys?, authentication?, sockets?, admin?);
+    // `prepare` runs only in a start without a failed check, so an HTTP listener lacks a socket only if it is off.
     let prepare = || {
         let format = format.transpose()?;
         let bound = listeners::assemble(loaded, &keys, sockets, authentication)?;

@@ -350,6 +350,7 @@ impl Disk for RealDisk {
         let files = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
         let active = files.filter(|path| path.extension().is_some_and(|it| it == "log")).max();
         let mut found = active.as_deref().into_iter().chain([dir]).flat_map(fs::metadata);
+        // A write sets both times to the same value. A move or a change of attributes leaves them different.
         found.any(|it| (it.ctime(), it.ctime_nsec()) != (it.mtime(), it.mtime_nsec()))
     }
 

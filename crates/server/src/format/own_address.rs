@@ -45,6 +45,7 @@ impl Machine {
         }
         // Also compare the bound address: nodes on one machine can use the same port on different addresses.
         let accepts = |bound: &IpAddr| {
+            // A loopback address and another address of this machine count as the same node.
             let only_one_is_loopback = bound.is_loopback() != local.iter().any(IpAddr::is_loopback);
             bound.is_unspecified() || local.contains(bound) || only_one_is_loopback
         };

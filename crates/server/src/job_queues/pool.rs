@@ -146,9 +146,11 @@ where
             wakeup.wait_for(state, self.idle_timeout);
         }
         let Some(at) = state.idle.iter().rposition(|idle| Arc::ptr_eq(idle, wakeup)) else {
+            // `wake_threads` took this thread off the list, to run a job.
             state.waking -= 1;
             return true;
         };
+        // The wait timed out, or the pool was stopped. Only the last thread stays.
         state.idle.remove(at);
         state.threads == 1
     }

@@ -150,11 +150,11 @@ impl Shared {
             self.changed
                 .wait_while(&mut queue, |q| q.events == 0 && q.unreported == 0 && !q.is_stopped);
             let (mut text, is_last) = (std::mem::take(&mut queue.text), queue.is_stopped);
-            let (events, count) =
+            let (events, unreported) =
                 (std::mem::take(&mut queue.events), std::mem::take(&mut queue.unreported));
             drop(queue);
-            if count > 0 {
-                let gap = json!({"timestamp": wall_time().0, "node": self.node_id, "event": "dropped", "count": count});
+            if unreported > 0 {
+                let gap = json!({"timestamp": wall_time().0, "node": self.node_id, "event": "dropped", "count": unreported});
                 text.push_str(&format!("{gap}\n"));
             }
             if has_failed {
@@ -165,7 +165,7 @@ impl Shared {
             if let Err(error) = &written {
                 let mut queue = self.queue.lock();
                 queue.drop_events(events);
-                queue.unreported += count;
+                queue.unreported += unreported;
                 if !has_failed {
                     tracing::error!(
                         "failed to write the audit log: {error}; events are dropped until it works again"

@@ -19,7 +19,8 @@ struct Row<'a> {
     in_sync: usize,
     is_under_replicated: bool,
     min_isr: usize,
-    /// The log start offset and the high watermark; `None` if the partition is offline.
+    /// The log start offset and the high watermark; `None` if the partition is offline, or a paused disk operation
+    /// holds its lock.
     offsets: Option<(i64, i64)>,
 }
 

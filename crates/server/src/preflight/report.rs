@@ -57,8 +57,8 @@ impl<'a> Report<'a> {
         self.first_error.is_some()
     }
 
-    /// Runs a check, unless an earlier one in the same area has failed. A success is listed only if `covers`
-    /// says what was checked.
+    /// Runs a check, unless an earlier one has failed in the same area or, during a start, in any. A success is
+    /// listed only if `covers` says what was checked.
     pub(super) fn check<T>(
         &mut self,
         name: &'static str,

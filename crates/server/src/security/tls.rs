@@ -269,7 +269,7 @@ impl ListenerKeys {
     /// consecutive checks see the same fingerprint. Retries after a failure: a certificate may not be valid yet.
     fn reload(&self, config: &BrokerConfig, standing: Standing, immediately: bool) {
         let (listener, source) = (&*self.listener, self.source(config));
-        let now = source.fingerprint();
+        let current = source.fingerprint();
         {
             let mut state = self.state.lock();
             if state.provider_error != source.provider_error {
@@ -278,13 +278,13 @@ impl ListenerKeys {
                     tracing::warn!(listener, "{error}; the previous value remains in use");
                 }
             }
-            if now == state.fingerprint {
+            if current == state.fingerprint {
                 // The settings and files match the keys in use, so clear the error of any reverted change.
-                state.tried = now;
+                state.tried = current;
                 state.problem = None;
             }
-            let was_seen = std::mem::replace(&mut state.seen, now) == now;
-            if now == state.fingerprint || !(was_seen || immediately) {
+            let was_seen = std::mem::replace(&mut state.seen, current) == current;
+            if current == state.fingerprint || !(was_seen || immediately) {
                 return;
             }
         }
@@ -295,11 +295,11 @@ impl ListenerKeys {
             _ => None,
         };
         let mut state = self.state.lock();
-        if now == state.fingerprint {
+        if current == state.fingerprint {
             // A dynamic change and the watcher have loaded the same keys. The second must not erase the caution.
             return;
         }
-        let is_retry = std::mem::replace(&mut state.tried, now) == now;
+        let is_retry = std::mem::replace(&mut state.tried, current) == current;
         match loaded {
             Ok(new) => {
                 if let (Some(tls), Some(server)) = (&self.server, &new.server) {
@@ -314,7 +314,7 @@ impl ListenerKeys {
                 }
                 state.keys = Arc::new(new);
                 state.caution = caution.map(|message| (Instant::now(), message));
-                state.fingerprint = now;
+                state.fingerprint = current;
                 state.provided = source.provided;
                 state.problem = None;
             }

@@ -111,7 +111,8 @@ impl Supervisor {
     pub(super) fn abandon(self, runtime: &Runtime) {
         self.services.env.fail_stop.end();
         let services = Arc::clone(&self.services);
-        if self.watchdog.is_some() || run_detached(FAILED_START_TIMEOUT, move || services.abort()) {
+        let is_embedded = self.watchdog.is_some();
+        if is_embedded || run_detached(FAILED_START_TIMEOUT, move || services.abort()) {
             return self.kill(runtime);
         }
         self.controller_runtime.shutdown_background();

@@ -29,6 +29,7 @@ impl ConfigFile {
         let written: Settings = written.into_iter().map(|it| (it.key, it.value)).collect();
         let mut overrides = config.layer(Source::StaticBroker).cloned().unwrap_or_default();
         overrides.retain(|key, value| {
+            // A placeholder differs from the value that its provider returned, although nothing overrides it.
             written.get(key).is_none_or(|text| text != value && !text.contains("${"))
         });
         Self { path, overrides, text, config: Arc::new(config.clone()) }

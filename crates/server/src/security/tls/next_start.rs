@@ -28,8 +28,9 @@ impl NextStart {
         Self { file, loaded: BTreeMap::new() }
     }
 
-    /// Returns the first reason why the node could not start or rejoin, and records each listener's hidden
-    /// certificates. `running` is the configuration in effect.
+    /// Returns the first reason why the node could not start or rejoin, and records for each listener the
+    /// certificates that only the next start needs, because a dynamic store hides those of the configuration file.
+    /// `running` is the configuration in effect.
     pub(super) fn check(&mut self, keys: &TlsKeys, running: &BrokerConfig) -> Option<String> {
         let (config, peers) = (self.file.current(), keys.standing().peers);
         let mut previous = std::mem::take(&mut self.loaded);

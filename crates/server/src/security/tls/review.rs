@@ -83,13 +83,16 @@ impl Review<'_> {
         // Only a listener that the node serves shows the settings of its peers, which serve it too.
         let has_equal_peers = usage.serves && usage.has_peers(config, Peers::configured(config));
         let mut all = Vec::new();
+        // A defect prevents the start only if the configuration shows that it fails a verification between nodes.
         let mut add = |defect, checked: Result<(), TlsError>, prevents_start| {
             all.extend(checked.err().map(|error| Problem { defect, error, prevents_start }));
         };
         let trusted = if usage.connects { own.check_trusted_by(own, now) } else { Ok(()) };
         let validity = own.check_validity(now);
+        // An invalid period fails the trust check too, so only the period is reported then.
         if validity.is_ok() {
-            add(Defect::Issuer, trusted, true);
+            let prevents_start = true;
+            add(Defect::Issuer, trusted, prevents_start);
         } else {
             let prevents_start = trusted.is_err();
             add(Defect::Validity, validity, prevents_start);
@@ -101,7 +104,8 @@ impl Review<'_> {
         if self.presents(keys) {
             let is_verified = has_equal_peers && keys.settings.client_auth != ClientAuth::None;
             add(Defect::ClientUsage, own.check_client_usage(now), is_verified);
-            add(Defect::Principal, self.check_principal(own), false);
+            let prevents_start = false;
+            add(Defect::Principal, self.check_principal(own), prevents_start);
         }
         if let Some(host) = usage.host(config, self.peers) {
             // Controllers may also know each other by the addresses in the metadata log.

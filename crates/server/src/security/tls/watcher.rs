@@ -84,7 +84,8 @@ impl KeyWatcher {
     pub(super) fn check(&mut self, config: &BrokerConfig, standing: Standing) -> Vec<Issue> {
         let keys = &*self.keys;
         *keys.standing.lock() = standing;
-        keys.listeners.iter().for_each(|entry| entry.reload(config, standing, false));
+        let immediately = false;
+        keys.listeners.iter().for_each(|entry| entry.reload(config, standing, immediately));
         let obstacle = self.next_start.check(keys, config).map(|error| Issue {
             subject: RESTART_SUBJECT.to_owned(),
             message: format!("this node could not start or rejoin after a restart: {error}"),
