@@ -65,7 +65,7 @@ pub async fn planned(
             coverage.unmirrored_topics.len()
         ));
     }
-    // The source may have changed since an interrupted promotion.
+    // An interrupted promotion leaves the mirror paused. Resume it, because the source may have changed since.
     promoter.set_state(Promoting, Some(Active)).await?;
     let idle = promoter.read_source(source, plan).await?;
     (plan.log)(&format!("checking that the source stays idle for {:?}", plan.quiet));

@@ -269,6 +269,7 @@ impl Cursor {
         match batches::contradicts(data, expected).map_err(Halt::source)? {
             Some(true) => return Err(expected.replaced().into()),
             Some(false) => self.expected = None,
+            // The response ends before the sample's offset, so the next fetch repeats the check.
             None => {}
         }
         Ok(())
@@ -359,9 +360,10 @@ impl Cursor {
         let Some((offset, seen_ms)) = fetched else { return };
         let high_watermark = End { offset: offset + checkpoint.unstable_offsets, seen_ms };
         self.high_watermarks.advance(high_watermark, position, &mut checkpoint.complete_ms);
-        if self.stable_ends.advance(End { offset, seen_ms }, position, &mut checkpoint.synced_ms)
-            && !std::mem::replace(&mut checkpoint.has_caught_up, true)
-        {
+        let has_passed_an_end =
+            self.stable_ends.advance(End { offset, seen_ms }, position, &mut checkpoint.synced_ms);
+        if has_passed_an_end && !checkpoint.has_caught_up {
+            checkpoint.has_caught_up = true;
             self.shared.wake_leases.notify_one();
         }
     }

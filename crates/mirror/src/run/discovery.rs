@@ -257,6 +257,7 @@ impl Discovery {
             return;
         }
         let Some((MirrorState::Active, origin)) = mirror else {
+            // The topic is an ordinary one, or its promotion has begun. The mirror copies to neither.
             if settings.mirror().is_none() {
                 let origin = original.map(|(topic, _)| Origin::new(source, topic));
                 round.ordinary.push(Ordinary { name: name.to_owned(), id: layout.id, origin });
@@ -359,6 +360,7 @@ impl Discovery {
         let mut rest = std::mem::take(&mut round.to_create).into_iter().peekable();
         while rest.peek().is_some() {
             let (mut topics, mut records) = (Vec::new(), 0);
+            // The last topic may add over `RECORDS_PER_REQUEST` records, and the sum must fit the controller's limit.
             while records < RECORDS_PER_REQUEST / 2
                 && let Some(topic) = rest.next()
             {
@@ -447,11 +449,11 @@ impl Discovery {
         for topic in &ordinary {
             self.ids.entry(topic.name.clone()).or_insert(topic.id);
         }
-        let ended = ordinary
+        let without_mirror_topic = ordinary
             .iter()
             .map(|topic| topic.name.as_str())
             .chain(round.to_create.iter().map(|it| &*it.name));
-        let unexplained: Vec<_> = ended
+        let unexplained: Vec<_> = without_mirror_topic
             .filter(|name| !self.promoted.contains(*name))
             .filter_map(|name| self.ids.get_key_value(name))
             .collect();
@@ -464,6 +466,7 @@ impl Discovery {
             if promotion.is_recorded() {
                 return Origin(promotion.origin).cluster_id() == self.cluster_id;
             }
+            // Only checkpoints suggest this promotion, and a deleted mirror topic leaves those too.
             ordinary_ids.contains(&id)
         };
         for (name, _) in unexplained.into_iter().filter(|(_, id)| is_promoted(**id)) {

@@ -55,16 +55,18 @@ impl Fetcher {
         }
     }
 
-    /// Fetches for the open cursors, and returns the partitions that have changed. `None` says nothing about them.
+    /// Fetches for the open cursors, and returns the partitions that have changed. `None` means that the source's quota
+    /// has emptied the response, so any of them may have changed.
     pub(super) async fn fetch(
         &mut self,
         cursors: &mut Cursors,
         bytes_max: usize,
     ) -> Outcome<Option<Vec<(TopicPartition, PartitionData)>>> {
-        let (proven, size) = (self.bytes, self.bytes.min(bytes_max.max(1)));
+        let size_before = self.bytes;
+        let size = size_before.min(bytes_max.max(1));
         let request = self.request(cursors, size);
         let version = if self.names.contains_key(&Uuid::ZERO) { FETCH_BY_NAME } else { i16::MAX };
-        // These values stay after a failure.
+        // If this fetch fails, the next one starts a new session, with the smallest size.
         (self.session_epoch, self.bytes) = (0, *BYTES.start());
         let started = Instant::now();
         let response = self.cluster.call_broker(self.broker, &request, version).await?;
@@ -96,7 +98,8 @@ impl Fetcher {
             .await;
             return Ok(None);
         }
-        let next = if started.elapsed() > SLOW_RESPONSE { size / 2 } else { proven.max(bytes * 2) };
+        let next =
+            if started.elapsed() > SLOW_RESPONSE { size / 2 } else { size_before.max(bytes * 2) };
         self.bytes = next.clamp(*BYTES.start(), *BYTES.end());
         Ok(Some(changed))
     }

@@ -57,9 +57,9 @@ pub(super) async fn run(shared: Rc<Shared>, mut source: Cluster, mut destination
         if shared.claims.borrow().is_empty() {
             copier = Copier::new(Rc::clone(&shared), destination.fork());
         } else {
-            let is_due =
+            let is_renewal_due =
                 renewed_at.is_none_or(|at| at.elapsed() >= interval * INTERVALS_PER_RENEWAL);
-            if is_due {
+            if is_renewal_due {
                 renewed_at = Some(Instant::now());
                 copier.committed.clear();
             }
@@ -70,7 +70,7 @@ pub(super) async fn run(shared: Rc<Shared>, mut source: Cluster, mut destination
                 tokio::time::sleep(interval / 10).await;
             }
             let has_committed_all = copier.advance(fresh).await;
-            if is_due && !has_committed_all {
+            if is_renewal_due && !has_committed_all {
                 copier.renew().await;
             }
         }
@@ -118,9 +118,8 @@ impl Copier {
             }
         };
         let needs_ends = !listing.offsets.is_empty() || self.waiting.is_some();
-        layout
-            .topics
-            .retain(|name, _| needs_ends && shared.topics.borrow().get(name) != Some(&None));
+        let is_promoted = |name: &str| shared.topics.borrow().get(name) == Some(&None);
+        layout.topics.retain(|name, _| needs_ends && !is_promoted(name));
         let found = offsets::list(source, layout.partitions(), Bound::HighWatermark).await;
         let mut ends = BTreeMap::new();
         for (name, _) in layout.partitions() {

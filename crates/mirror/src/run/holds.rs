@@ -40,6 +40,7 @@ impl Holds {
     /// A hold that may end by itself counts only if the offsets are overdue.
     pub(super) fn describe(&self, is_overdue: bool) -> Option<Description> {
         let counted = || self.0.iter().filter(|(_, hold)| is_overdue || hold.needs_operator());
+        // `Lag` and `Gap` mean only that the copy is behind. All later variants of `Hold` are obstacles.
         let obstacles: Vec<_> = counted().filter(|(_, hold)| **hold > Hold::Gap).collect();
         let Some((first, _)) = obstacles.first() else {
             let (topic, hold) = counted().max_by_key(|(_, hold)| *hold)?;

@@ -54,6 +54,7 @@ impl Leases {
         self.round(0).await
     }
 
+    /// Stores the checkpoints that are due. A `lease_ms` of 0 releases the claims, and makes no new ones.
     async fn round(&mut self, lease_ms: i64) -> Outcome {
         let deadline = self.destination.deadline();
         'attempt: while Instant::now() < deadline {
@@ -89,8 +90,7 @@ impl Leases {
             Scope { written_ms: now_millis(), lease_ms, ..self.shared.scope.borrow().clone() };
         let is_recent = self.store.scopes.get(&scope.id).is_some_and(|stored| {
             let age_ms = scope.written_ms.saturating_sub(stored.written_ms);
-            (0..lease_ms / INTERVALS_PER_LEASE / 2).contains(&age_ms)
-                && stored.rejected == scope.rejected
+            (0..half_interval_ms(lease_ms)).contains(&age_ms) && stored.rejected == scope.rejected
         });
         (!is_recent).then(|| Entry::Scope(Box::new(scope)))
     }
@@ -99,6 +99,7 @@ impl Leases {
     fn review(&self, lease_ms: i64) -> Vec<(Key, TopicPartition, Checkpoint)> {
         let shared = &self.shared;
         let now_ms = now_millis();
+        // Each claim that continues moves back to `shared.claims`, so that only the ended ones remain here.
         let mut ended = shared.claims.take();
         let topics = shared.topics.borrow();
         let mut standby = BTreeMap::new();
@@ -195,6 +196,11 @@ impl Leases {
     }
 }
 
+/// The age below which a stored record needs no renewal. A round that is woken early then writes only what is urgent.
+const fn half_interval_ms(lease_ms: i64) -> i64 {
+    lease_ms / INTERVALS_PER_LEASE / 2
+}
+
 fn has_failed_too_long(checkpoint: &Checkpoint) -> bool {
     checkpoint.stopped().is_none()
         && checkpoint.written_ms.saturating_sub(checkpoint.healthy_ms) > YIELD_AFTER_MS
@@ -213,7 +219,7 @@ fn renewal(
         current.mismatch.as_ref().is_some_and(|it| it.cause == Cause::OtherCluster);
     let lease_ms = if is_misdirected { 0 } else { lease_ms };
     let is_recent = stored.is_some_and(|stored| {
-        (0..lease_ms / INTERVALS_PER_LEASE / 2).contains(&now_ms.saturating_sub(stored.written_ms))
+        (0..half_interval_ms(lease_ms)).contains(&now_ms.saturating_sub(stored.written_ms))
             && stored.has_caught_up == current.has_caught_up
             && stored.lease_ms == lease_ms
             && stored.epochs == current.epochs

@@ -65,8 +65,9 @@ pub async fn verify(
     coverage.add_warnings(visibility::warnings(source, selection, false).await);
     let source_settings = topics::describe_at_leaders(source, &layout).await?;
     let queue = RefCell::new(inventory.topics.iter().flat_map(|(name, topic)| {
-        let count = topic.origin.find(&layout, name).ok().or(inventory.layout.topics.get(name));
-        (0..count.map_or(0, |it| it.partition_count()))
+        let topic_layout =
+            topic.origin.find(&layout, name).ok().or(inventory.layout.topics.get(name));
+        (0..topic_layout.map_or(0, |it| it.partition_count()))
             .map(move |index| (TopicPartition::new(name, index), topic))
     }));
     let next = || queue.borrow_mut().next();
@@ -84,8 +85,8 @@ pub async fn verify(
                 .leader(&name)
                 .map(|it| Reader::new(&mut destination, &name, Some(it)));
             // The destination's settings stand in for those that the user may not describe on the source.
-            let copied = source_settings.get(&name.topic).and_then(|it| it.as_ref().ok());
-            let copied = topic.settings.following(copied.unwrap_or(&topic.settings));
+            let at_source = source_settings.get(&name.topic).and_then(|it| it.as_ref().ok());
+            let copied = topic.settings.following(at_source.unwrap_or(&topic.settings));
             let checked = result.check(topic, &copied, &layout, original, copy).await;
             result.problem = checked.err().map(|it| it.to_string());
             results.push(result);
@@ -118,6 +119,7 @@ impl Verified {
         let end = match &topic.phase {
             Phase::Mirror(_) => Some(copy_end),
             Phase::Promoted(promotion) => {
+                // A partition that the promotion does not list has no mirrored records.
                 promotion.ends.get(&self.partition).copied().unwrap_or(Some(0))
             }
         };
