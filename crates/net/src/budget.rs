@@ -153,7 +153,8 @@ impl Share {
         bytes: usize,
         waiting: &mut Option<Waiting>,
     ) -> Poll<()> {
-        if budget.total == Semaphore::MAX_PERMITS {
+        let is_unlimited = budget.total == Semaphore::MAX_PERMITS;
+        if is_unlimited {
             self.bytes = bytes;
         } else if waiting.is_none() {
             match budget.take(bytes.saturating_sub(self.bytes), self.bytes > 0) {

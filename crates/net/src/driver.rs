@@ -119,6 +119,7 @@ pub(crate) struct Driver {
     frame_time: Option<(TransferTime, Duration)>,
     /// The connection is owed the poll that ends a burst.
     is_in_burst: bool,
+    /// Whether the client has closed its sending side.
     ended: bool,
     info: ConnectionInfo,
     reason: Option<CloseReason>,
@@ -333,17 +334,20 @@ impl Driver {
             if closing || !self.connection.ready_for_frame() {
                 return Ok(Stopped::NotReady);
             }
-            let of_client = self.connection.frame_bytes_max();
-            let (budget, free) = match of_client {
-                u32::MAX => (&self.shared.budget, self.shared.budget.exempt_bytes),
-                _ => (&self.shared.unauthenticated_budget, UNAUTHENTICATED_EXEMPT_BYTES),
+            let client_bytes_max = self.connection.frame_bytes_max();
+            // Only an unauthenticated client has a limit of its own.
+            let is_authenticated = client_bytes_max == u32::MAX;
+            let (budget, exempt_bytes) = if is_authenticated {
+                (&self.shared.budget, self.shared.budget.exempt_bytes)
+            } else {
+                (&self.shared.unauthenticated_budget, UNAUTHENTICATED_EXEMPT_BYTES)
             };
-            let max = of_client.min(self.shared.settings.frame_bytes_max);
+            let max = client_bytes_max.min(self.shared.settings.frame_bytes_max);
             // A request is never empty, but a SASL token may be.
-            let min = u32::from(of_client == u32::MAX);
+            let min = u32::from(is_authenticated);
             let waited = self.inbox.is_waiting();
             let slow_disk = |head: &[u8]| self.connection.slow_disk(head);
-            match self.inbox.next(min..=max, budget, free, slow_disk, cx)? {
+            match self.inbox.next(min..=max, budget, exempt_bytes, slow_disk, cx)? {
                 Next::Frame(frame) => {
                     add(&self.shared.metrics.frames_in, 1);
                     (self.frame_time, self.receiving) = (None, None);
@@ -528,14 +532,14 @@ impl Driver {
 
     /// Logs the close reason. Stalls and file errors are warnings, with a rate limit.
     fn log(&self, reason: &CloseReason) {
-        let line = matches!(
+        let is_warning = matches!(
             reason,
             CloseReason::FrameStalled { .. }
                 | CloseReason::WriteStalled(_)
                 | CloseReason::FileTooShort { .. }
                 | CloseReason::File(_)
         );
-        let left_out = line.then(|| self.shared.log.allow(Instant::now())).flatten();
+        let left_out = is_warning.then(|| self.shared.log.allow(Instant::now())).flatten();
         let ConnectionInfo { id, peer, listener, .. } = &self.info;
         match left_out {
             Some(left_out) => {

@@ -65,7 +65,7 @@ pub(crate) enum Next {
 }
 
 impl Inbox {
-    /// Bytes received of a frame that is not complete, and its size if known.
+    /// The size of the incomplete frame (0 until its size field is complete), and the bytes received of it.
     pub(crate) fn unfinished(&self) -> Option<(usize, usize)> {
         match self.frame {
             Some(len) => Some((len, self.buf.len())),

@@ -92,14 +92,14 @@ impl PendingConnection {
         add(&self.shared.metrics.handshakes_failed, 1);
         let (peer, listener) = (self.info.peer, &*self.info.listener);
         // A client that just disconnects, as port monitors do, causes no warning.
-        let line = matches!(error, HandshakeError::Tls(_));
-        match line.then(|| self.shared.log.allow(Instant::now())).flatten() {
+        let is_tls_error = matches!(error, HandshakeError::Tls(_));
+        match is_tls_error.then(|| self.shared.log.allow(Instant::now())).flatten() {
             Some(left_out) => {
                 tracing::warn!(%peer, listener, left_out, "TLS handshake failed: {error}")
             }
             None => tracing::debug!(%peer, listener, "TLS handshake failed: {error}"),
         }
-        if line {
+        if is_tls_error {
             self.acceptor.handshake_failed(peer, &error.to_string());
         } else if matches!(error, HandshakeError::Socket(cause) if cause.kind() == io::ErrorKind::TimedOut)
         {

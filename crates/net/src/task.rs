@@ -267,6 +267,7 @@ impl Shared {
         state.is_woken = false;
         drop(state);
         let waker = Waker::from(Arc::clone(self));
+        // The work comes back only while the connection stays open.
         let poll = || poll_work(&mut work, &waker, stopwatch).is_pending().then_some(work);
         // A panic drops this connection alone, not the one whose task polls it.
         let mut work = catch_unwind(AssertUnwindSafe(poll)).ok().flatten();
@@ -280,9 +281,10 @@ impl Shared {
         if !state.is_done {
             (state.work, state.is_light) = (work.take(), is_light);
         }
-        let is_wanted = state.is_woken || state.is_done;
+        // The connection's own task makes the poll that is owed, or completes.
+        let needs_own_task = state.is_woken || state.is_done;
         drop(state);
-        if is_wanted {
+        if needs_own_task {
             self.wake_own();
         }
     }

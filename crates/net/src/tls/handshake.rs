@@ -69,6 +69,7 @@ pub(crate) async fn handshake(
     // A client that sends nothing costs no TLS state.
     client.wait(stream.readable()).await?;
     let mut session = Box::new(Session::new(UnbufferedServerConnection::new(config)?));
+    // A handshake is new until the client has had a response.
     let mut is_new = true;
     while session.connection.is_handshaking() {
         if client.wait(poll_fn(|cx| session.incoming.poll_receive(cx, stream))).await? == 0 {
