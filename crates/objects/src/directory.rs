@@ -143,7 +143,7 @@ impl Directory {
                 parents(root, &path).into_iter().find(|it| !is_missing(it)).unwrap_or(root);
             let path = directory.join(path.file_name().unwrap_or_default());
             let staged = Staged::create(&path)?;
-            let read = (&staged.file)
+            let conditions = (&staged.file)
                 .write_all(CONTENT)
                 .and_then(|()| publish(directory, &staged, &path))
                 .and_then(|()| fs::read(&path))
@@ -154,7 +154,7 @@ impl Directory {
                     format!("failed to remove {}: {error}", path.display()),
                 )
             })?;
-            read
+            conditions
         };
         self.run(trial).await
     }

@@ -54,11 +54,12 @@ pub(crate) fn client(
         .or_else(|| environment.get("AZURE_STORAGE_ACCOUNT"))
         .ok_or("the storage account is unknown; set its name or its endpoint")?;
     require_printable("the storage account's name", account)?;
+    let allow_invalid_certificates = false;
     let mut builder = MicrosoftAzureBuilder::new()
         .with_account(account)
         .with_container_name(&azure.container)
         .with_retry(retry_config(config))
-        .with_http_connector(Transport::new(config.request_timeout, false)?);
+        .with_http_connector(Transport::new(config.request_timeout, allow_invalid_certificates)?);
     if let Some(endpoint) = &azure.endpoint {
         builder = builder.with_endpoint(endpoint.clone());
     }

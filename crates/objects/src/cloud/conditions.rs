@@ -35,6 +35,7 @@ enum Effect {
 }
 
 impl Form {
+    /// `expected` is `None` for a missing object. A snapshot without a version allows no condition.
     fn mode(self, expected: Option<&Snapshot>) -> PutMode {
         match (self, expected.map(|it| it.version.clone())) {
             (Self::Unconditional, _) | (_, Some(None)) => PutMode::Overwrite,
@@ -77,7 +78,8 @@ impl Bucket {
             }
             found => (Form::Unconditional, found),
         };
-        // A lost identity is created under the other kind of condition.
+        // A missing object is created under another kind of condition. The scratch object exists, so the store must
+        // reject this write.
         let (form, found) = match (found, self.try_write(key, &PutMode::Create).await?) {
             (Conditions::Enforced, Effect::Written) => (form, Conditions::Missing),
             (Conditions::Enforced, Effect::NotImplemented) => {

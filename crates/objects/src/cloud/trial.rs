@@ -83,6 +83,7 @@ impl Bucket {
             ));
             return Ok(trial.found);
         }
+        // No object has the key yet. Without a permission, the store may report another error than `NotFound`.
         let hidden =
             self.get(key, Some(0..1)).await.err().filter(|it| it.kind != StoreErrorKind::NotFound);
         if let Some(failure) = hidden.as_ref().filter(|it| !lacks_permission(it)) {

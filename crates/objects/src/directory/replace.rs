@@ -87,6 +87,7 @@ fn lock(path: &Path) -> io::Result<(File, Replaced)> {
     Ok((file, Replaced::Atomically))
 }
 
+/// Returns false, and writes nothing, if the file is not as `expected`.
 fn write_if_unchanged(
     root: &Path,
     path: &Path,
