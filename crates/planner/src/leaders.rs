@@ -99,6 +99,7 @@ fn find_chain<'a>(
     let most = draft.leaders(source);
     let is_end = |id: &i32| draft.leaders(*id) + (most / CHAIN_DIVISOR).max(1) < most;
     receivers.iter().find(|id| is_end(id))?;
+    // For each reached broker: the broker that would hand a leadership to it, and the partition.
     let mut reached: BTreeMap<i32, (i32, Item<'a>)> = BTreeMap::new();
     let mut queue = VecDeque::from([source]);
     while let Some(leader) = queue.pop_front() {
