@@ -243,6 +243,7 @@ impl Decoder {
         let mut items = Vec::new();
         for read in 0..count {
             if items.len() == items.capacity() {
+                // The count is untrusted, so reserve no more memory than the input has bytes, and then double.
                 let more = (count - read).min(read.max(left / size_of::<T>().max(1)).max(1));
                 self.charge(more.saturating_mul(size_of::<T>()), field)?;
                 items.reserve_exact(more);

@@ -14,6 +14,9 @@ use super::view::BatchView;
 use super::walk::{RecordError, WalkLimits};
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
+/// The longest encoding of a record's length field.
+const VARINT_BYTES_MAX: usize = 5;
+
 /// What a batch is besides its records. The default is an uncompressed batch at offset 0 without
 /// producer and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -166,9 +169,9 @@ impl BatchBuilder {
         let Ok(len) = i32::try_from(parts_len) else {
             return Err(BuildError::TooLarge { bytes: parts_len });
         };
-        check_length(start + parts_len + 5)?;
+        check_length(start + parts_len + VARINT_BYTES_MAX)?;
         write_varint(&mut self.records, len);
-        self.records.push(0);
+        self.records.push(0); // The record's attributes, of which none is defined.
         write_varlong(&mut self.records, record.timestamp.0.wrapping_sub(base_timestamp.0));
         write_varint(&mut self.records, offset_delta);
         self.bytes(record.key.as_deref());

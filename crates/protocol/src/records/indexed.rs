@@ -61,6 +61,7 @@ impl IndexedBatch {
         let bytes_max = limits.inflated_bytes_max.min(kept_bytes_max.into());
         let indexed = match plain_bytes(batch, bytes_max as usize)? {
             Some(bytes) => Self::with_records(header, bytes).ok_or(IndexError::Corrupt)?,
+            // The records exceed the limit for decompression, and not only the one for keeping them.
             None if bytes_max == limits.inflated_bytes_max => return Err(IndexError::TooLarge),
             None => Self { header, deltas: offset_deltas(batch, limits)?, records: None },
         };

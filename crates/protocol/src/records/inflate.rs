@@ -282,6 +282,9 @@ impl<'a> Inflater<'a> {
     /// The frame header. Linked blocks are refused as Kafka's reader refuses them: a batch with
     /// them could be stored, but no Java consumer could read it.
     fn lz4_start(&mut self) -> Result<(), InflateError> {
+        const INDEPENDENT_BLOCKS: u8 = 0b0010_0000;
+        const BLOCK_CHECKSUMS: u8 = 0b0001_0000;
+        const CONTENT_SIZE: u8 = 0b0000_1000;
         let rest = self.input.strip_prefix(&LZ4_MAGIC);
         let rest = rest.ok_or(InflateError::Invalid("not an LZ4 frame"))?;
         let cut = InflateError::Invalid("LZ4 frame header is truncated");
@@ -291,7 +294,7 @@ impl<'a> Inflater<'a> {
                 "unsupported LZ4 frame version, dictionary or reserved bit",
             ));
         }
-        if flags & 0b0010_0000 == 0 {
+        if flags & INDEPENDENT_BLOCKS == 0 {
             return Err(InflateError::Invalid("LZ4 frames with linked blocks are not supported"));
         }
         let block_bytes_max = match sizes {
@@ -301,14 +304,14 @@ impl<'a> Inflater<'a> {
             0x70 => 4 * 1024 * 1024,
             _ => return Err(InflateError::Invalid("invalid LZ4 frame block size")),
         };
-        let content_size_len = if flags & 0b1000 == 0 { 0 } else { 8 };
+        let content_size_len = if flags & CONTENT_SIZE == 0 { 0 } else { 8 };
         let (descriptor, tail) = split(rest, 2 + content_size_len)?;
         let (&checksum, tail) = tail.split_first().ok_or(cut)?;
         if checksum != lz4_header_checksum(descriptor) {
             return Err(InflateError::Invalid("LZ4 frame header checksum mismatch"));
         }
         self.input = tail;
-        self.state = State::Lz4Blocks { block_bytes_max, checksums: flags & 0b1_0000 != 0 };
+        self.state = State::Lz4Blocks { block_bytes_max, checksums: flags & BLOCK_CHECKSUMS != 0 };
         Ok(())
     }
 

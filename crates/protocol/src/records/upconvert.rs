@@ -119,6 +119,7 @@ fn record_of<'a>(message: &LegacyMessage<'a>) -> Result<Record<'a>, RecordError>
     // The attributes and, in format 1, the timestamp precede the key.
     let key_start = MAGIC_END + 1 + message.timestamp.map_or(0, |_| size_of::<i64>());
     let mut rest = message.bytes.get(key_start..).unwrap_or_default();
+    // Returns `None` for a truncated field, and `Some(None)` for a null one.
     let mut field = || {
         let (length, after) = rest.split_first_chunk()?;
         let length = usize::try_from(i32::from_be_bytes(*length)).ok();

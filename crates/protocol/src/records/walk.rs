@@ -203,7 +203,7 @@ fn quick(bytes: &[u8]) -> Option<(Quick, usize)> {
     Some((Quick { timestamp_delta, offset_delta, key_len, value_len }, end))
 }
 
-/// The varint of up to 3 bytes at `at`, and where it ends. Wants a byte more than it takes.
+/// The varint of up to 3 bytes at `at`, and where it ends. Needs four bytes there, whatever its length.
 #[inline]
 fn quick_varint(bytes: &[u8], at: usize) -> Option<(i32, usize)> {
     let word = u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?);
@@ -313,6 +313,7 @@ impl Walk {
                 summary.inflated_bytes = source.position();
                 Ok(summary)
             }
+            // Bytes remain, or the count is negative; `Walk::error` tells which.
             Ok(_) => Err((Fault::Parts, count)),
             Err(fault) => Err((fault, count)),
         }
