@@ -28,6 +28,10 @@ pub const EPOCH_MAX: LeaderEpoch = LeaderEpoch(i32::MAX / 2);
 /// for each voter with a lower id. The different delays avoid split votes.
 const ELECTION_DELAY: Duration = Duration::from_millis(20);
 const ELECTION_STAGGER: Duration = Duration::from_millis(60);
+/// The most voters with a lower id that add to that delay.
+const RANK_MAX: u32 = 8;
+/// The limit on the count of lost elections, with which the backoff grows.
+const LOST_ELECTIONS_MAX: u32 = 1000;
 
 /// How long a voter with an empty log withholds its vote, in case its disk was wiped. The delay
 /// gives the other voters several election rounds to choose a leader without it.
@@ -86,13 +90,14 @@ impl Quorum {
         }
         if matches!(self.role, Role::Candidate(_)) {
             // This node is still a candidate, so its previous election timed out. Count it as lost.
-            self.lost_elections = self.lost_elections.saturating_add(1).min(1000);
+            self.lost_elections = self.lost_elections.saturating_add(1).min(LOST_ELECTIONS_MAX);
         }
         if self.log_end.0 == 0 {
             self.unanimous_until.get_or_insert(now.monotonic.plus(BOOTSTRAP_WAIT));
         }
-        self.begin_candidacy(true, now);
-        self.request_votes(true, out);
+        let is_pre_vote = true;
+        self.begin_candidacy(is_pre_vote, now);
+        self.request_votes(is_pre_vote, out);
     }
 
     /// Increments the epoch, votes for this node and sends Vote requests to the other voters.
@@ -101,9 +106,10 @@ impl Quorum {
         let epoch = LeaderEpoch(self.state.epoch.0.saturating_add(1));
         self.state = QuorumState { epoch, leader: None, voted: Some(me) };
         self.pace.epochs = self.pace.epochs.saturating_add(1);
-        self.begin_candidacy(false, now);
+        let is_pre_vote = false;
+        self.begin_candidacy(is_pre_vote, now);
         if !self.is_alone() {
-            self.request_votes(false, out);
+            self.request_votes(is_pre_vote, out);
         }
     }
 
@@ -176,7 +182,7 @@ impl Quorum {
         let leader = self.state.leader;
         let others = self.voter_set().iter().map(|voter| voter.key.id);
         let before = others.filter(|id| *id < me && Some(*id) != leader).count();
-        let rank = u32::try_from(before).unwrap_or(u32::MAX).min(8);
+        let rank = u32::try_from(before).unwrap_or(u32::MAX).min(RANK_MAX);
         let mut wait = ELECTION_DELAY + ELECTION_STAGGER * rank;
         wait += self.jitter(ELECTION_DELAY);
         if self.lost_elections > 0 {
@@ -190,7 +196,7 @@ impl Quorum {
     /// Abandons the current election and schedules the next one after a backoff.
     pub(crate) fn back_off(&mut self, now: Now) {
         self.role = Role::Follower;
-        self.lost_elections = self.lost_elections.saturating_add(1).min(1000);
+        self.lost_elections = self.lost_elections.saturating_add(1).min(LOST_ELECTIONS_MAX);
         self.election_deadline = now.monotonic.plus(self.config.timing.fetch_timeout);
         self.schedule_election(now);
     }
@@ -255,7 +261,7 @@ impl Quorum {
     fn follow_reported_leader(&mut self, response: &RaftResponse, now: Now) {
         match response.leader.filter(|leader| *leader != self.config.replica.id) {
             Some(leader) if !self.is_leading() => {
-                self.lost_elections = self.lost_elections.saturating_add(1).min(1000);
+                self.lost_elections = self.lost_elections.saturating_add(1).min(LOST_ELECTIONS_MAX);
                 self.become_follower(leader, response.address.clone(), now);
             }
             _ => {}
@@ -468,7 +474,8 @@ impl Quorum {
         end: &EndEpochRequest,
         now: Now,
     ) -> Result<(), Rejection> {
-        self.validate_epoch_request(end.leader, end.epoch, None, false)?;
+        let may_be_new_voter = false;
+        self.validate_epoch_request(end.leader, end.epoch, None, may_be_new_voter)?;
         let is_followed = end.epoch == self.state.epoch
             && matches!(self.role, Role::Follower)
             && self.state.leader == Some(end.leader);

@@ -97,6 +97,7 @@ pub(crate) struct FetchState {
     last_response: Option<Monotonic>,
     /// The leader that this node stopped following after a disconnect, timeout or resignation.
     lost: Option<BrokerId>,
+    /// When this controller last sent a request about its own entry in the voter set.
     updated: Option<Monotonic>,
     /// How long an observer avoids fetching from an unresponsive leader.
     avoid_for: Duration,
@@ -253,6 +254,7 @@ impl Quorum {
         }
         let known = (self.fetch.leader_address(), self.state.epoch);
         self.maybe_transition(response, now, out);
+        // A transition cancels the fetch in flight, but this response must still be applied.
         self.fetch.in_flight = Some(number);
         if response.error != ErrorCode::None {
             let names_leader = matches!(

@@ -24,6 +24,8 @@ pub(crate) struct Leader {
     pub(crate) is_active: bool,
     /// The replication progress of the other voters.
     pub(crate) followers: BTreeMap<BrokerId, Progress>,
+    /// When this node became the leader, plus the time that it has since spent writing `quorum-state`. A voter that
+    /// has not fetched yet counts as having fetched at this time.
     pub(crate) since: Monotonic,
     /// The time of the next check that a majority of voters is still fetching.
     pub(crate) next_quorum_check: Monotonic,
