@@ -10,6 +10,9 @@ use crate::model::{Slot, Version};
 use crate::record::Key;
 
 const SUBJECT_BYTES_MAX: usize = 2000;
+/// The values of an argument that says whether soft-deleted versions count.
+pub(super) const WITH_DELETED: bool = true;
+pub(super) const ONLY_LIVE: bool = false;
 
 impl<'a> Call<'a> {
     /// Whether the ACLs of the version's own subject allow reading it.

@@ -2,6 +2,7 @@
 
 use ottla_security::Operation;
 
+use super::access::{ONLY_LIVE, WITH_DELETED};
 use super::request::{Selector, context_name};
 use super::settings::check_writable;
 use super::{Call, Change, Reply};
@@ -11,7 +12,7 @@ use crate::record::{Key, Record};
 
 pub(super) fn subject(call: &Call<'_>, name: &str) -> Result<Reply> {
     let subject = call.subject(name, Operation::Delete)?;
-    let all = call.existing(&subject, true)?;
+    let all = call.existing(&subject, WITH_DELETED)?;
     let is_permanent = call.request.flag("permanent");
     let live: Vec<_> = call.state.live_versions(&subject).collect();
     check_writable(call.state, &subject)?;
@@ -31,7 +32,7 @@ pub(super) fn subject(call: &Call<'_>, name: &str) -> Result<Reply> {
     let records = if is_permanent {
         [purge(call, &all)?, settings_tombstones(call, &subject)].concat()
     } else {
-        check_unreferenced(call, &live, false)?;
+        check_unreferenced(call, &live, ONLY_LIVE)?;
         // Compaction keeps only the last such record, so it also covers the versions that earlier ones deleted.
         all.last().map(|last| Record::delete_subject(&last.slot)).into_iter().collect()
     };
@@ -44,7 +45,7 @@ pub(super) fn subject(call: &Call<'_>, name: &str) -> Result<Reply> {
 
 pub(super) fn version(call: &Call<'_>, name: &str, number: &str) -> Result<Reply> {
     let subject = call.subject(name, Operation::Delete)?;
-    let version = call.select(&subject, Selector::parse(number)?, true)?;
+    let version = call.select(&subject, Selector::parse(number)?, WITH_DELETED)?;
     let is_permanent = call.request.flag("permanent");
     check_writable(call.state, &subject)?;
     let slot = &version.slot;
@@ -68,7 +69,7 @@ pub(super) fn version(call: &Call<'_>, name: &str, number: &str) -> Result<Reply
         }
         records
     } else {
-        check_unreferenced(call, &[version], false)?;
+        check_unreferenced(call, &[version], ONLY_LIVE)?;
         vec![Record::schema(&Version { is_deleted: true, ..version.clone() })]
     };
     let detail = format!("version {}, id {}, permanent={is_permanent}", slot.version, version.id);
@@ -104,7 +105,7 @@ pub(super) fn context(call: &Call<'_>, name: &str) -> Result<Reply> {
 
 /// The records that permanently delete some sorted versions of one context.
 pub(super) fn purge(call: &Call<'_>, versions: &[&Version]) -> Result<Vec<Record>> {
-    check_unreferenced(call, versions, true)?;
+    check_unreferenced(call, versions, WITH_DELETED)?;
     let context = versions.first().map(|version| version.slot.context());
     let highest =
         context.map(|context| Record::highest_id(context, call.state.highest_id(context)));

@@ -2,6 +2,7 @@
 
 use ottla_schema::{Form, Origin};
 
+use super::access::WITH_DELETED;
 use super::contract::VERSION_PROPERTY;
 use super::grant::Grant;
 use super::read::{View, render};
@@ -51,8 +52,9 @@ fn find<'a>(
     subject: String,
     versions: &[&'a Version],
 ) -> Result<Option<Match<'a>>> {
-    let mut draft = Draft::new(call, subject, true)?;
+    let mut draft = Draft::new(call, subject, WITH_DELETED)?;
     let mut candidates = draft.candidates(versions);
+    // A request that names neither a contract nor a version number may also match a version with any contract.
     if draft.content.contract == Contract::default() && draft.version <= 0 {
         candidates.extend(versions.iter().rev());
     }
@@ -145,7 +147,9 @@ impl Draft {
         } else {
             Some(self.version)
         };
+        // The request's version number takes precedence over the property. Without either, any version fits.
         let number = [number, named].into_iter().flatten().find(|number| *number > 0);
+        // The versions with the request's own contract come before those with the completed one.
         let mut ranked = [Vec::new(), Vec::new()];
         for version in versions
             .iter()

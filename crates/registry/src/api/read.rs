@@ -7,6 +7,7 @@ use ottla_security::Operation;
 use serde::Serialize;
 use serde_json::json;
 
+use super::access::WITH_DELETED;
 use super::grant::{Purpose, Search};
 use super::request::Selector;
 use super::{Call, Reply, resolve};
@@ -328,14 +329,17 @@ pub(super) fn version(call: &Call<'_>, name: &str, number: &str, view: View) -> 
     let selector = Selector::parse(number)?;
     // Clients repeat the request for a soft-deleted reference with `deleted`, but only after a 404.
     Search::new(call, Purpose::Read)
-        .authorize(&subject, call.select(&subject, selector, true).ok())?;
+        .authorize(&subject, call.select(&subject, selector, WITH_DELETED).ok())?;
     let version = call.select(&subject, selector, call.request.flag("deleted"))?;
     Ok(render(call, version, version.entry(), view)?.lasting(selector != Selector::Latest))
 }
 
 pub(super) fn referrers(call: &Call<'_>, name: &str, number: &str) -> Result<Reply> {
-    let version =
-        call.select(&call.subject(name, Operation::Describe)?, Selector::parse(number)?, true)?;
+    let version = call.select(
+        &call.subject(name, Operation::Describe)?,
+        Selector::parse(number)?,
+        WITH_DELETED,
+    )?;
     let referrers =
         call.state.referrers(&version.slot).filter(|referrer| is_listed(call, referrer));
     list(call, referrers.map(|referrer| referrer.id).collect::<BTreeSet<_>>())

@@ -34,6 +34,7 @@ pub(super) fn handle(call: &Call<'_>, grant: &Grant<'_>) -> Result<Reply> {
     {
         return respond(call, found);
     }
+    // Only import mode keeps the content as it was sent, before parsing reprints its text.
     let sent = is_import.then(|| draft.content.clone());
     let parsed = draft.parse(call, draft.origin())?;
     if let Some(found) = equivalence::find_registered(call, &draft, &parsed, &candidates)? {

@@ -60,6 +60,7 @@ impl Request {
             && matches!(&self.path[..], [first, _, _] if first == "schemas")
     }
 
+    /// Whether this request may write. The only POST with three segments is a registration, `subjects/NAME/versions`.
     pub(crate) fn is_change(&self) -> bool {
         matches!((&*self.method, self.path.len()), ("PUT" | "DELETE", _) | ("POST", 3))
     }

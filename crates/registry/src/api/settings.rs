@@ -47,6 +47,7 @@ pub(super) fn mode<'a>(state: &'a State, subject: &str) -> &'a str {
     let modes = inherited(state, Key::Mode, subject)
         .into_iter()
         .filter_map(|setting| setting.get("mode")?.as_str());
+    // `READONLY_OVERRIDE` wins in any scope. Otherwise the first mode does, which is the most specific one.
     modes.min_by_key(|mode| *mode != "READONLY_OVERRIDE").unwrap_or("READWRITE")
 }
 
@@ -178,6 +179,7 @@ pub(super) fn delete_config(call: &Call<'_>) -> Result<Reply> {
     }))
 }
 
+/// Whether the scope has a mode of its own. The default context, and a path without a subject, always have one.
 fn has_mode(call: &Call<'_>, scope: &str) -> bool {
     call.request.path.len() == 1
         || scope.is_empty()

@@ -13,6 +13,8 @@ use ottla_protocol::ids::BrokerId;
 use tokio::sync::oneshot;
 
 const CLIENT_ID: &str = "ottla-schema-registry";
+/// The size field in front of a frame, which a local connection does not take.
+const SIZE_BYTES: usize = 4;
 
 pub(super) async fn call<R: ApiRequest>(
     broker: &Arc<Broker>,
@@ -42,7 +44,7 @@ async fn exchange(
     let response = async {
         if to == broker.node_id() {
             return LocalConnection::of_node(broker)
-                .round_trip(frame.slice(4..))
+                .round_trip(frame.slice(SIZE_BYTES..))
                 .await
                 .map_err(|error| error.to_string());
         }

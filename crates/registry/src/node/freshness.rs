@@ -14,6 +14,8 @@ use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
 use super::brokers::call;
 use super::topic::{Leader, Topic};
 
+const METADATA_REQUEST_VERSION: i16 = 12;
+
 /// Fails unless enough followers are still in the leader's epoch that no successor can have committed a record.
 pub(super) async fn confirm_leader(topic: &Topic, leader: Leader) -> Result<(), String> {
     let image = topic.broker.image();
@@ -28,7 +30,8 @@ pub(super) async fn confirm_leader(topic: &Topic, leader: Leader) -> Result<(), 
     let followers = partition.isr.iter().filter(|node| **node != leader.node);
     let mut responses: FuturesUnordered<_> =
         followers.map(|node| topic.follows(*node, leader)).collect();
-    // A successor comes from the ISR, and commits with at least `min_isr` replicas.
+    // A successor comes from the ISR, and commits with at least `min_isr` replicas. So either the whole ISR must
+    // confirm the leader, or so many followers that fewer than `min_isr` other replicas remain.
     let mut missing = responses.len().min(partition.replicas.len().saturating_sub(min_isr));
     while missing > 0 {
         let Some(follows) = responses.next().await else {
@@ -54,11 +57,9 @@ pub(super) async fn confirm_absence(Topic { broker, name }: &Topic) -> Result<()
         .filter(|other| !other.fenced && other.id != broker.node_id())
         .map(|other| other.id)
         .collect();
-    let responses = join_all(
-        others
-            .into_iter()
-            .map(|node| call(broker, node, RequestPurpose::RegistrySurvey, 12, &request)),
-    )
+    let responses = join_all(others.into_iter().map(|node| {
+        call(broker, node, RequestPurpose::RegistrySurvey, METADATA_REQUEST_VERSION, &request)
+    }))
     .await;
     if responses
         .iter()

@@ -52,6 +52,9 @@ const JOBS_MAX: usize = 1024;
 /// The share of the slots for the change that is being committed. All other changes wait for it, so it must not wait behind
 /// its principal's other requests.
 const WRITER: &str = "writer";
+/// The values of [`Options::may_parse`].
+const WITH_PARSER: bool = true;
+const WITHOUT_PARSER: bool = false;
 
 /// The schema registry of one node.
 pub struct Registry {
@@ -67,6 +70,7 @@ pub struct Registry {
     listers: FairSemaphore,
     /// Admits one change of each principal to the writer, so that principals take turns.
     changes: FairSemaphore,
+    /// The numbers of responses with the statuses 2xx, 4xx and 5xx.
     responses: [AtomicU64; 3],
     runtime: OnceLock<Handle>,
 }
@@ -157,7 +161,7 @@ impl Registry {
         if job.request.is_quick()
             && let Some(replica) = self.reader.cached()
             && let Ok(Reply { body, is_lasting: true, .. }) =
-                self.handle(&job, &replica, false, Instant::now() + REQUEST_TIMEOUT)
+                self.handle(&job, &replica, WITHOUT_PARSER, Instant::now() + REQUEST_TIMEOUT)
         {
             return Ok(body);
         }
@@ -180,6 +184,7 @@ impl Registry {
         let begun = Instant::now();
         let deadline = begun + REQUEST_TIMEOUT;
         let planner = |replica| self.plan(job, job.principal(), replica, deadline);
+        // Once the topic has been unreadable for `CACHE_DELAY`, a request tries the cached copy at once.
         let delay =
             if self.reader.failure(CACHE_DELAY).is_some() { Duration::ZERO } else { CACHE_DELAY };
         let mut current = self.reader.current(begun + delay).await;
@@ -223,12 +228,13 @@ impl Registry {
         replica: Arc<Replica>,
         deadline: Instant,
     ) -> Result<Plan> {
-        let reply = match self.run_handler(job, principal, &replica, false, deadline).await? {
-            Err(Error { code: Code::Busy, .. }) => {
-                self.run_handler(job, principal, &replica, true, deadline).await?
-            }
-            reply => reply,
-        };
+        let reply =
+            match self.run_handler(job, principal, &replica, WITHOUT_PARSER, deadline).await? {
+                Err(Error { code: Code::Busy, .. }) => {
+                    self.run_handler(job, principal, &replica, WITH_PARSER, deadline).await?
+                }
+                reply => reply,
+            };
         Ok(Plan { replica, reply: reply? })
     }
 

@@ -116,6 +116,7 @@ impl Reader {
                         progress.failure.take().map_or_else(Instant::now, |(since, _)| since),
                         reason,
                     ));
+                    // The waiting requests need a successful round, so a failure does not wake them.
                     false
                 });
                 sleep(RETRY_BACKOFF).await;

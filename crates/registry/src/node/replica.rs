@@ -137,7 +137,8 @@ impl Replica {
             batch.verify_crc().map_err(|error| corrupt(&error))?;
             let header = batch.header();
             // Compaction has overtaken this copy, and may have removed tombstones that it needs.
-            if self.is_loaded && end.plus(header.records_count.into()) <= header.last_offset() {
+            let has_missing_offsets = end.plus(header.records_count.into()) <= header.last_offset();
+            if self.is_loaded && has_missing_offsets {
                 return Ok(Continuity::Broken);
             }
             if !aborted.skips(&batch, &LIMITS) {
@@ -179,6 +180,7 @@ impl Replica {
             .is_some_and(|(id, leader)| id != leader.topic_id.to_string().as_bytes());
         let local_stamp = if is_copy { None } else { stamp };
         let Some(Stamp { node, token }) = local_stamp else {
+            // Another registry wrote this record, or a mirror or a restore copied it.
             if self.is_loaded && self.missing_at.is_none_or(|missing| record.timestamp > missing) {
                 self.foreign_write = Some(now);
             }

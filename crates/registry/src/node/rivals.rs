@@ -22,6 +22,8 @@ const QUIET_MS: i64 = 30_000;
 const LISTING_LIFETIME: Duration = Duration::from_millis(250);
 /// The group and the topic that Confluent's registry and Karapace use by default.
 const DEFAULTS: (&str, &str) = ("schema-registry", "_schemas");
+const LIST_GROUPS_VERSION: i16 = 5;
+const DESCRIBE_GROUPS_VERSION: i16 = 5;
 
 #[derive(Default)]
 pub(super) struct Rivals {
@@ -109,7 +111,9 @@ async fn members(topic: &Topic, node: BrokerId) -> Result<Vec<Member>, String> {
         types_filter: vec!["classic".into()],
         ..Default::default()
     };
-    let listed = call(&topic.broker, node, RequestPurpose::RegistrySurvey, 5, &request).await?;
+    let listed =
+        call(&topic.broker, node, RequestPurpose::RegistrySurvey, LIST_GROUPS_VERSION, &request)
+            .await?;
     check(node, listed.error_code)?;
     let groups: Vec<_> = listed
         .groups
@@ -124,7 +128,7 @@ async fn members(topic: &Topic, node: BrokerId) -> Result<Vec<Member>, String> {
         &topic.broker,
         node,
         RequestPurpose::RegistrySurvey,
-        5,
+        DESCRIBE_GROUPS_VERSION,
         &DescribeGroupsRequest { groups, ..Default::default() },
     )
     .await?;

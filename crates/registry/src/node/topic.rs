@@ -23,6 +23,9 @@ pub(super) const EARLIEST: i64 = -2;
 /// The replica ids of ListOffsets.
 const CONSUMER: i32 = -1;
 const ANY_REPLICA: i32 = -2;
+const LIST_OFFSETS_VERSION: i16 = 7;
+const FETCH_VERSION: i16 = 13;
+const PRODUCE_VERSION: i16 = 13;
 const READ_COMMITTED: i8 = 1;
 const FETCH_BYTES_MAX: i32 = 1 << 20;
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(4);
@@ -201,7 +204,9 @@ impl Topic {
             topics,
             ..Default::default()
         };
-        let response = call(&self.broker, node, RequestPurpose::RegistryRead, 7, &request).await?;
+        let response =
+            call(&self.broker, node, RequestPurpose::RegistryRead, LIST_OFFSETS_VERSION, &request)
+                .await?;
         let found = response
             .topics
             .iter()
@@ -234,7 +239,8 @@ impl Topic {
             ..Default::default()
         };
         let response =
-            call(&self.broker, leader.node, RequestPurpose::RegistryRead, 13, &request).await?;
+            call(&self.broker, leader.node, RequestPurpose::RegistryRead, FETCH_VERSION, &request)
+                .await?;
         check(leader.node, response.error_code)?;
         Ok(response
             .responses
@@ -268,8 +274,14 @@ impl Topic {
             }],
             ..Default::default()
         };
-        let response =
-            call(&self.broker, leader.node, RequestPurpose::RegistryAppend, 13, &request).await?;
+        let response = call(
+            &self.broker,
+            leader.node,
+            RequestPurpose::RegistryAppend,
+            PRODUCE_VERSION,
+            &request,
+        )
+        .await?;
         Ok(response
             .responses
             .iter()

@@ -144,6 +144,7 @@ impl Commit<'_> {
         let code = if may_append {
             topic.append(leader, Some(replica.end), self.batch(leader, records, now.wall)?).await
         } else {
+            // It is another node's turn, which counts as a conflict.
             Ok(CONDITION_FAILED.code())
         };
         if code != Ok(CONDITION_FAILED.code()) {
