@@ -36,6 +36,7 @@ impl DirectoryFailures {
             let mut missed = partitions.all_in(failed.id);
             missed.retain(|partition| !partition.try_wake());
             if missed.is_empty() {
+                // Every partition is woken, so the attempts end now.
                 self.0.lock().insert(failed.id, now);
             } else {
                 next = now.plus_millis(RETRY_MS);

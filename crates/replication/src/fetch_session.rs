@@ -332,6 +332,7 @@ impl Fetcher {
         if session_id == 0 {
             // The leader created no session, so every request is a full fetch.
             self.begin_session();
+            // `begin_session` has cleared this, but the next request must still wait for `on_processed`.
             self.in_flight = true;
             return true;
         }

@@ -226,6 +226,7 @@ impl ReplicaManager {
     /// Lists every partition in the next fetch if a directory became, or stopped being, full or hung, or has received a moved log.
     fn check_directories(&self, state: &mut Assignments) {
         let directories = self.logs.directories();
+        // `any` would stop at the first changed directory, and leave the flags of the others set.
         if directories.iter().filter(|dir| dir.changed.take_condition()).count() > 0 {
             state.follow_moves(|key| self.directory_position(key));
             state.resend_all();

@@ -279,6 +279,7 @@ impl ReplicaManager {
                     rebuild.requests_left -= 1;
                     return self.request_epoch_end(rebuild, candidate.last_epoch);
                 }
+                // The segment is not wholly in the leader's lineage, or no request is left to find that out.
                 Some(_) | None => _ = rebuild.candidates.pop_front(),
             }
         }
@@ -411,6 +412,7 @@ impl ReplicaManager {
         result.map(drop).map_err(|error| error.to_string())
     }
 
+    /// Returns whether the state was installed; see [`Partition::install_remote_state`].
     fn install_claimed(
         &self,
         leader_epoch: LeaderEpoch,
@@ -418,8 +420,8 @@ impl ReplicaManager {
         state: &RemoteState,
         released_end: Option<Offset>,
     ) -> Result<bool, PartitionError> {
-        let stale = partition.begin_rebuild(state, leader_epoch);
-        if stale.is_some_and(|directory| !self.logs.checkpoint_directory(&directory)) {
+        let to_checkpoint = partition.begin_rebuild(state, leader_epoch);
+        if to_checkpoint.is_some_and(|directory| !self.logs.checkpoint_directory(&directory)) {
             return Err(partition.cancel_truncation());
         }
         if !partition.install_remote_state(state, released_end, leader_epoch, self.runtime.now())? {

@@ -150,9 +150,9 @@ impl ReplicaManager {
 
     fn apply_syncing(&self, changes: &[Change], now: Now) {
         // Prepare all truncations first, so that one checkpoint per directory covers them.
-        let stale: Vec<_> = changes.iter().map(Change::begin_truncation).collect();
+        let to_checkpoint: Vec<_> = changes.iter().map(Change::begin_truncation).collect();
         let mut written = BTreeMap::new();
-        for (change, directory) in changes.iter().zip(stale) {
+        for (change, directory) in changes.iter().zip(to_checkpoint) {
             let is_checkpointed = directory.is_none_or(|directory| {
                 let write = || self.logs.checkpoint_directory(&directory);
                 *written.entry(directory.id).or_insert_with(write)
@@ -194,13 +194,13 @@ impl ReplicaManager {
         // The session must also see the response for a partition that has left it, which may return.
         let step = state.fetcher_mut(id)?.session.step(key, &status, now.monotonic);
         let assignment = state.get(key).filter(|assignment| assignment.fetcher == id)?;
-        let rebuilds = match step {
+        let must_rebuild = match step {
             FollowerStep::Append => {
                 self.may_skip_tiered(&mut state, &partition, key, status.high_watermark)
             }
             _ => status.error == ErrorCode::OffsetMovedToTieredStorage,
         };
-        if rebuilds {
+        if must_rebuild {
             drop(state);
             self.begin_rebuild(assignment, partition);
             return None;

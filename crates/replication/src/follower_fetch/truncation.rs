@@ -148,9 +148,9 @@ impl ReplicaManager {
         }
         let Assignment { key, fetcher, leader_epoch, .. } = assignment;
         let before = partition.follower_log();
-        let stale = partition.begin_truncation(None, range.end, leader_epoch);
+        let to_checkpoint = partition.begin_truncation(None, range.end, leader_epoch);
         let is_checkpointed =
-            stale.is_none_or(|directory| self.logs.checkpoint_directory(&directory));
+            to_checkpoint.is_none_or(|directory| self.logs.checkpoint_directory(&directory));
         let result = if is_checkpointed {
             partition.truncate_to_range(range.start, range.end, released_end, leader_epoch)
         } else {

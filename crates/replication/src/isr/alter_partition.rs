@@ -87,7 +87,7 @@ impl State {
             let Some(partition) = manager.partitions.get(topic_id, index.0) else { continue };
             match Outcome::of(errors.get(&id).copied()) {
                 Outcome::AwaitMetadata => continue,
-                // The controller rejects the proposal again later.
+                // A paused disk holds the partition's lock. Resend the proposal, to handle its next rejection instead.
                 Outcome::Rejected if paused.skips(manager, &partition, now) => {
                     self.undecided.insert(id, proposal);
                 }

@@ -95,6 +95,7 @@ pub struct Leader {
     pub(super) followers: BTreeMap<BrokerId, Progress>,
     /// The proposed ISR, while the controller's decision is unknown.
     pub(super) proposed: Option<BTreeSet<BrokerId>>,
+    /// When this leader epoch began. Every ISR member counts as caught up at that time.
     pub(super) since: Monotonic,
 }
 
