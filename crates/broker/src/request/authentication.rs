@@ -336,6 +336,8 @@ impl Authenticator {
             State::Exchange { mechanism, .. } => mechanism.name(),
             _ => "",
         };
+        // OAUTHBEARER sends its rejection as a challenge, which the client need not acknowledge. So the failure is
+        // reported with that challenge, and not again when the exchange ends.
         let is_reported = self.pending_rejection().is_some();
         let result = self.exchange(ctx, message);
         if let Ok((_, Some(login))) = &result {

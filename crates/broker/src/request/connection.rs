@@ -654,6 +654,7 @@ impl Connection {
         drop(context);
         self.pause(usage.pause_until, now);
         let is_in_burst = self.batches_in_burst() > batches_before;
+        // A request that has added no batch ends the burst.
         if !is_in_burst && !self.end_burst(now) {
             return;
         }

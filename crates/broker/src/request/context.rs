@@ -261,6 +261,7 @@ impl<'a> Context<'a> {
         let is_copied = size < SPLICED_BYTES_MIN && self.cached_bytes.get() < CACHED_BYTES_MAX;
         match u32::try_from(size) {
             Ok(len @ 1..) if !is_copied => {
+                // Small records get a buffer of their own, because they may be a slice of a large download.
                 let is_small = size < SPLICED_BYTES_MIN;
                 let bytes = if is_small { Bytes::copy_from_slice(&bytes) } else { bytes };
                 self.splice(Part::Bytes(self.admission.charge_bytes(bytes, size)), len)

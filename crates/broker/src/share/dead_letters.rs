@@ -79,7 +79,8 @@ struct Source {
     unreadable_since: Option<Monotonic>,
     /// The creation of the dead-letter topic that this source waits for.
     creation: Option<Arc<Creation>>,
-    /// Whether the stored state had the first ranges. Kafka and earlier releases also archive transaction markers.
+    /// Whether `remaining` began with ranges from the stored state. Those may include transaction markers, which Kafka
+    /// and earlier releases also archive.
     is_resumed: bool,
     omitted: Omitted,
 }
@@ -227,6 +228,7 @@ impl SharePartitionManager {
                 Ok((destination, target)) => {
                     by_destination.entry(destination).or_default().push((source, target))
                 }
+                // Without a target, the error applies to all the remaining offsets.
                 Err(error) => again.extend(self.complete_source(source, i64::MAX, &Err(error))),
             }
         }
@@ -338,7 +340,7 @@ impl SharePartitionManager {
                 unusable.insert(shortened(&group).into_owned());
             }
         }
-        // An issue that counts discarded records outlasts its cause.
+        // Only the issues raised above have a count of 0. One that counts failed writes outlasts its cause.
         self.deps.health.resolve(now, |issue| {
             issue.cause == NodeCause::DeadLetters
                 && issue.count == 0

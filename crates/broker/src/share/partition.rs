@@ -340,6 +340,7 @@ impl SharedPartition {
         }
     }
 
+    /// Expires the acquisition locks that are due. Returns the change to persist, and when to call this again.
     pub(super) fn expire(&self, now: Now) -> (Option<ShareChange>, Monotonic) {
         let deadline = match &self.state.lock().load_state {
             LoadState::Ready(records) => records.next_deadline().unwrap_or(Monotonic::NEVER),
@@ -462,7 +463,7 @@ impl SharedPartition {
         records.set_limits(limits);
         records.log_starts_at(offsets.log_start.0);
         if records.next_due().is_some() {
-            // A parked request's own settings may be older than the release.
+            // Read the backoff again: it may have changed while this request was parked.
             records.set_backoff(retry_backoff(&shares.deps.cache, &self.key.group));
             records.end_delays(now.monotonic);
             request.retry(records.next_due().unwrap_or(Monotonic::NEVER));

@@ -88,6 +88,7 @@ impl Scan<'_> {
         let Some(mut offset) = next_within(acquisition, header.base_offset.0) else {
             return Ok(());
         };
+        // A complete batch has `last_offset_delta + 1` records. If it has fewer, an index shows which ones remain.
         let has_gaps = header.records_count <= header.last_offset_delta;
         let index = if has_gaps { indexer.index(self.batches, entry)? } else { None };
         let Some(index) = index else {

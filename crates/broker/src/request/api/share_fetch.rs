@@ -110,6 +110,7 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<ShareFetchWait
     let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
     let acknowledges = partitions.any(|partition| !partition.acknowledgement_batches.is_empty());
     let limits = [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms];
+    // A new session has no records to acknowledge, and a request that renews locks must not also fetch.
     if (epoch == INITIAL_EPOCH && acknowledges) || (request.is_renew_ack && limits != [0; 4]) {
         return Err(ErrorCode::InvalidRequest);
     }
@@ -237,8 +238,10 @@ impl Wait<ShareFetchResponse> for ShareFetchWait {
         if !self.acknowledged.are_known(ctx) {
             return None;
         }
+        // `expired` may refer to `retry_at`, which only asks for another read.
         let mut is_due = expired && ctx.now.monotonic >= self.deadline;
         if self.bytes_min > 1 && !is_due {
+            // Measure first: records that are acquired stay locked, so they cannot wait for `bytes_min`.
             let missing = Cell::new(self.bytes_min);
             let (_, is_urgent) = self.read(ctx, Some(&missing));
             if missing.get() > 0 && !is_urgent {
@@ -283,6 +286,7 @@ impl ShareFetchWait {
         let mut taken: Vec<(PartitionId, AcquiredBatches)> = Vec::new();
         let has_nothing_to_await = self.paused.is_empty()
             && self.targets.iter().all(|target| is_unreadable(&target.found));
+        // The results of acknowledgements do not wait for records.
         let mut is_urgent = has_nothing_to_await || self.acknowledged.partitions().next().is_some();
         for target in &mut self.targets {
             let shared = match &target.found {

@@ -30,6 +30,9 @@ const IMPLICIT_FROM: i16 = 5;
 /// The first version with topic ids.
 const BY_ID: i16 = 6;
 
+/// A producer does not number its offset commits.
+const NO_SEQUENCE: i32 = -1;
+
 pub(super) struct TxnOffsetCommit;
 
 impl ApiHandler for TxnOffsetCommit {
@@ -118,11 +121,13 @@ fn begin(ctx: &Context<'_>, request: &TxnOffsetCommitRequest) -> Step {
     };
     let guarded = group::shard_of(ctx, &request.group_id)
         .and_then(|index| ctx.partition(crate::coordinator::group::OFFSETS_TOPIC, index))
-        .and_then(|partition| writer.guard(ctx, &partition, -1));
+        .and_then(|partition| writer.guard(ctx, &partition, NO_SEQUENCE));
     match guarded {
         Ok(None) => commit(ctx, request, None),
         Ok(Some(guarded)) => {
-            Step::Verifying(Box::new(Verification::begin(ctx, writer, vec![guarded], false)))
+            let retries_concurrent = false;
+            let verification = Verification::begin(ctx, writer, vec![guarded], retries_concurrent);
+            Step::Verifying(Box::new(verification))
         }
         Err(error) => reject(error),
     }

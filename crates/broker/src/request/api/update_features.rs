@@ -56,8 +56,11 @@ struct KraftUpgrade {
 
 #[derive(Clone, Copy)]
 enum Step {
+    /// The controller checks the whole request as a dry run.
     Validate,
+    /// The quorum writes its voter set to the log ([`VoterChange::Free`]), which sets `kraft.version` to 1.
     WriteVoters,
+    /// The controller updates the other features.
     WriteFeatures,
 }
 

@@ -77,8 +77,15 @@ impl ApiHandler for WriteTxnMarkers {
 /// A marker that waits for replication.
 struct Pending {
     appended: AppendedMarker,
-    /// The indexes of the marker, its topic and its partition in the response.
-    at: (usize, usize, usize),
+    at: ResultPosition,
+}
+
+/// The indexes of a partition's result in the response.
+#[derive(Clone, Copy)]
+struct ResultPosition {
+    marker: usize,
+    topic: usize,
+    partition: usize,
 }
 
 struct ReplicationWait {
@@ -98,7 +105,7 @@ impl ReplicationWait {
             timestamp: ctx.now.wall,
         };
         let bumped = is_bumped(marker.transaction_version.into());
-        let at = self.response.markers.len();
+        let marker_index = self.response.markers.len();
         let mut topics = Vec::with_capacity(marker.topics.len());
         let requested =
             marker.topics.into_iter().filter(|topic| !topic.partition_indexes.is_empty());
@@ -108,7 +115,11 @@ impl ReplicationWait {
                 let error = match append(ctx, &topic.name, index, &content, bumped) {
                     Ok(None) => ErrorCode::None,
                     Ok(Some(appended)) => {
-                        let at = (at, topics.len(), partitions.len());
+                        let at = ResultPosition {
+                            marker: marker_index,
+                            topic: topics.len(),
+                            partition: partitions.len(),
+                        };
                         self.waits.push(Pending { appended, at });
                         ErrorCode::None
                     }
@@ -160,10 +171,10 @@ impl Wait<WriteTxnMarkersResponse> for ReplicationWait {
                 None if expired => ErrorCode::RequestTimedOut,
                 None => return true,
             };
-            let (marker, topic, position) = wait.at;
+            let ResultPosition { marker, topic, partition } = wait.at;
             let topics = response.markers.get_mut(marker).map(|marker| &mut marker.topics);
             let topic = topics.and_then(|topics| topics.get_mut(topic));
-            if let Some(slot) = topic.and_then(|topic| topic.partitions.get_mut(position)) {
+            if let Some(slot) = topic.and_then(|topic| topic.partitions.get_mut(partition)) {
                 slot.error_code = error.code();
             }
             false

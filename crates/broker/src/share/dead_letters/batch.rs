@@ -62,7 +62,7 @@ impl Batch {
         self.is_full
     }
 
-    /// Encodes the records, if there are any.
+    /// Encodes the records; `None` if the parts cover only offsets that need no dead letter.
     pub(super) fn build(self) -> (Option<Result<Bytes, WriteError>>, Parts) {
         let records = (self.builder.count() > 0).then(|| {
             self.builder
@@ -90,8 +90,11 @@ impl SharePartitionManager {
         let letters: BTreeMap<_, _> = letters.take(RECORDS_MAX).collect();
         let overhead = OVERHEAD_BYTES + source.shared.key.group.len();
         let is_compacted = source.shared.partition.topic_settings().cleanup_policy.compact;
+        // Even without a copy, a read must show which offsets have no record: compacted ones and resumed markers.
         let reads_log = target.copy_records || is_compacted || source.is_resumed;
-        let mut contents = Contents::missing(if reads_log { -1 } else { i64::MAX });
+        // The loop reads the log at each offset that `contents` does not cover.
+        let covered_until = if reads_log { -1 } else { i64::MAX };
+        let mut contents = Contents::missing(covered_until);
         source.omitted = Omitted::default();
         let mut last = None;
         for (&offset, range) in &letters {

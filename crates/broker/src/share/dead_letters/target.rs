@@ -60,7 +60,8 @@ impl SharePartitionManager {
         let image = self.deps.cache.image();
         check_topic(&name, &image, &config).map_err(WriteError::Permanent)?;
         let Some(topic) = image.topic(&name) else {
-            if let Some(Some(error)) = creation.as_deref().and_then(OnceLock::get) {
+            let last_error = creation.as_deref().and_then(OnceLock::get).and_then(Option::as_ref);
+            if let Some(error) = last_error {
                 return Err(error.clone());
             }
             source.creation = Some(self.create_dead_letter_topic(&name));

@@ -118,6 +118,7 @@ impl SharePartitionManager {
             total.add(u64::from(records.is_some()));
             match records.transpose() {
                 Ok(Some(records)) => encoded.push(Encoded { partition, records, parts }),
+                // The batch has no records or failed to encode, so there is nothing to write.
                 result => self.complete_batch(&destination, parts, &result.map(drop)),
             }
         }
@@ -266,9 +267,10 @@ impl SharePartitionManager {
         failed.add(u64::from(result.is_err()));
         for (mut source, last) in parts {
             if let Err(WriteError::Permanent(reason)) = result
-                && !std::mem::replace(&mut source.was_rejected, true)
+                && !source.was_rejected
             {
-                // The topic's limits may have changed since the batch was built.
+                // Retry the first rejection: the topic's limits may have changed since the batch was built.
+                source.was_rejected = true;
                 self.retry_source(source, reason);
             } else if let Some(source) = self.complete_source(source, last, result) {
                 self.dead_letters.queue(destination, source);
