@@ -102,7 +102,8 @@ impl RecordFilter {
     pub fn excludes(&self, headers: &[RecordHeader<'_>], is_known: impl Fn(&str) -> bool) -> bool {
         self.0.iter().any(|condition| match &condition.subject {
             Subject::Header(name) => {
-                is_known(name) && condition.holds_for_header(headers, name) == condition.is_negated
+                let is_met = || condition.holds_for_header(headers, name) != condition.is_negated;
+                is_known(name) && !is_met()
             }
             Subject::Data(..) => false,
         })
@@ -151,6 +152,7 @@ impl Condition {
         })
     }
 
+    /// Whether the comparison holds, before any negation. `data` is `None` if it is absent or null.
     fn holds(&self, data: Option<&[u8]>) -> bool {
         match (data, self.operator, &self.operand) {
             (None, _, Operand::Null) => true,

@@ -93,13 +93,15 @@ impl Endpoint {
                 Some((format!("ssl.truststore.{setting}"), value))
             }));
         }
-        let is_used = url.starts_with("https:") && settings.clone().into_iter().next().is_some();
-        let has_trust =
+        // Decide before `SSL_CERT_FILE` is added: an agent without settings of its own reads that variable too.
+        let has_own_tls =
+            url.starts_with("https:") && settings.clone().into_iter().next().is_some();
+        let trust_keys =
             ["ssl.truststore.location", "ssl.truststore.certificates", "ssl.ca.location"];
-        if let (None, Ok(path)) = (settings.first(&has_trust), std::env::var("SSL_CERT_FILE")) {
+        if let (None, Ok(path)) = (settings.first(&trust_keys), std::env::var("SSL_CERT_FILE")) {
             settings.extend([("ssl.ca.location".to_owned(), path)]);
         }
-        let endpoint = Self { url: url.to_owned(), tls: is_used.then_some(settings) };
+        let endpoint = Self { url: url.to_owned(), tls: has_own_tls.then_some(settings) };
         endpoint.agent()?;
         Ok(endpoint)
     }

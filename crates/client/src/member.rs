@@ -35,6 +35,9 @@ const PROTOCOL_TYPE: &str = "consumer";
 /// The highest JoinGroup and SyncGroup versions used. Later ones add fields that this member does not handle.
 const JOIN_MAX: i16 = 5;
 const SYNC_MAX: i16 = 3;
+/// The highest Heartbeat and LeaveGroup versions used.
+const HEARTBEAT_MAX: i16 = 3;
+const LEAVE_MAX: i16 = 4;
 /// The version of the subscriptions and assignments that this member writes.
 const EMBEDDED_VERSION: i16 = 2;
 
@@ -138,12 +141,12 @@ impl Member {
     pub async fn rejoin(&mut self, cluster: &mut Cluster) -> Outcome {
         let deadline = cluster.deadline();
         loop {
-            let joined = if self.settings.is_consumer_protocol {
+            let is_settled = if self.settings.is_consumer_protocol {
                 self.reconcile(cluster).await
             } else {
                 self.try_join(cluster).await
             };
-            match joined {
+            match is_settled {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}
                 Err(failure) if is_retriable(&failure) && Instant::now() < deadline => {
@@ -158,7 +161,7 @@ impl Member {
     /// Runs one round of JoinGroup and SyncGroup. Returns false if another round is needed.
     async fn try_join(&mut self, cluster: &mut Cluster) -> Outcome<bool> {
         let joined = self.call(cluster, &self.join_request()?, JOIN_MAX).await?;
-        if self.should_rejoin(joined.error_code, &joined.member_id) {
+        if self.prepare_rejoin(joined.error_code, &joined.member_id) {
             return Ok(false);
         }
         check(format_args!("failed to join group {}", self.group), joined.error_code, None)?;
@@ -182,7 +185,7 @@ impl Member {
             ..Default::default()
         };
         let synced = self.call(cluster, &request, SYNC_MAX).await?;
-        if self.should_rejoin(synced.error_code, &ByteString::new()) {
+        if self.prepare_rejoin(synced.error_code, &ByteString::new()) {
             return Ok(false);
         }
         check(format_args!("failed to join group {}", self.group), synced.error_code, None)?;
@@ -226,9 +229,9 @@ impl Member {
         })
     }
 
-    /// Whether the member can recover from this error code by rejoining. If the code requires it, also sets
-    /// the member id to `assigned_id` or clears it.
-    fn should_rejoin(&mut self, code: i16, assigned_id: &ByteString) -> bool {
+    /// Updates the member id and the assignment as an error code requires. Returns whether the member can recover from
+    /// that code by rejoining.
+    fn prepare_rejoin(&mut self, code: i16, assigned_id: &ByteString) -> bool {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::MemberIdRequired) => self.id = assigned_id.clone(),
             Some(ErrorCode::UnknownMemberId) => {
@@ -250,6 +253,7 @@ impl Member {
         joined: &JoinGroupResponse,
     ) -> Outcome<Vec<SyncGroupRequestAssignment>> {
         let mut members: Vec<_> = joined.members.iter().collect();
+        // Static members come first, by instance id, so that their order survives a restart. The others sort by id.
         members.sort_by_key(|member| member.group_instance_id.as_ref().ok_or(&member.member_id));
         let mut subscribers = Vec::new();
         for member in &members {
@@ -300,11 +304,11 @@ impl Member {
             member_id: self.id.clone(),
             ..Default::default()
         };
-        let code = self.call(cluster, &request, 3).await?.error_code;
+        let code = self.call(cluster, &request, HEARTBEAT_MAX).await?.error_code;
         if !crate::is_retriable_code(code) {
             self.last_heartbeat = Instant::now();
         }
-        if self.should_rejoin(code, &ByteString::new()) {
+        if self.prepare_rejoin(code, &ByteString::new()) {
             return Ok(true);
         }
         check(format_args!("heartbeat to group {} failed", self.group), code, None).map(|()| false)
@@ -329,7 +333,7 @@ impl Member {
             members: vec![MemberIdentity { member_id: self.id.clone(), ..Default::default() }],
             ..Default::default()
         };
-        self.call(cluster, &request, 4).await.map(|_| ())
+        self.call(cluster, &request, LEAVE_MAX).await.map(|_| ())
     }
 
     async fn call<R: ApiRequest>(

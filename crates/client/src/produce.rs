@@ -199,6 +199,7 @@ impl Producer {
         }
         self.refresh_topic(cluster, topic).await?;
         let mut target = self.choose_partition(topic, partition, &record)?;
+        // Close the open batch if the record does not fit into it.
         let full = self
             .queues
             .get_mut(&target)
@@ -207,6 +208,7 @@ impl Producer {
         if is_full || self.open_bytes + bytes > OPEN_BYTES.min(request_max) {
             self.make_room(cluster).await?;
             if self.advances_at_flush() {
+                // Making room has moved the sticky partition.
                 target = self.choose_partition(topic, partition, &record)?;
             }
         }

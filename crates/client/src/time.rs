@@ -167,6 +167,7 @@ fn iso_duration(text: &str) -> Option<i64> {
     if text.ends_with(['T', 't', 'P', 'p']) {
         return None;
     }
+    // Group 1 is the sign, groups 2 to 6 are the units of `PARTS_MS`, and group 7 is the fraction of the seconds.
     let found = Regex::new(ISO_DURATION).ok()?.captures(text)?;
     let mut total: i64 = 0;
     for (part, size) in (2..).zip(PARTS_MS) {

@@ -22,6 +22,9 @@ use crate::failure::{Failure, Outcome, check};
 const TOPICS_PER_REQUEST: usize = 1000;
 /// The config source of a value that is not set anywhere.
 const DEFAULT_CONFIG: i8 = 5;
+/// The operations of IncrementalAlterConfigs.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
 
 /// The type of a configurable resource, with its wire value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -150,6 +153,7 @@ impl ConfigEntry {
     pub const fn is_set(&self, kind: ConfigType) -> bool {
         match kind {
             ConfigType::Broker => !self.is_default(),
+            // The dynamic sources of a topic, a logger, a client metrics subscription and a group.
             _ => matches!(self.source, 1 | 6 | 7 | 8),
         }
     }
@@ -285,8 +289,8 @@ impl Cluster {
     ) -> Outcome {
         let config = |op: &AlterConfigOp| {
             let (config_operation, name, value) = match op {
-                AlterConfigOp::Set(name, value) => (0, name, Some(value.as_str().into())),
-                AlterConfigOp::Delete(name) => (1, name, None),
+                AlterConfigOp::Set(name, value) => (SET, name, Some(value.as_str().into())),
+                AlterConfigOp::Delete(name) => (DELETE, name, None),
             };
             let name = name.as_str().into();
             AlterableConfig { name, config_operation, value, ..Default::default() }

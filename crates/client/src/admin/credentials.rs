@@ -93,6 +93,7 @@ impl UserCredentials {
                 found.plain.entry(name).or_default().insert(*id);
             }
         }
+        // A report lists all nodes with a SASL listener. Without one, any node that was asked may have PLAIN users.
         found.has_report = !checked.is_empty();
         if checked.is_empty() {
             found.unchecked.extend(asked);

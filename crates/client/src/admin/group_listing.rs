@@ -27,6 +27,7 @@ impl Cluster {
             let mut listing = GroupListing::default();
             // This also refreshes the brokers.
             let offline = match self.check_coordinators(Coordinator::Group).await {
+                // A failure with an error code only makes the listing incomplete. Any other one ends it.
                 Err(failure) if failure.code().is_none() => return Err(failure),
                 checked => checked.err(),
             };

@@ -135,12 +135,12 @@ impl Cluster {
         to: &ResetTarget,
         from_file: Option<&BTreeMap<TopicPartition, i64>>,
     ) -> Outcome<Vec<OffsetReset>> {
-        let (mut current, is_shared) = self.current_group_offsets(group).await?;
+        let (mut current, is_share_group) = self.current_group_offsets(group).await?;
         let partitions: Vec<_> = match from_file {
             Some(offsets) => offsets.keys().cloned().collect(),
             None => self.resolve_scopes(group, scopes).await?,
         };
-        if is_shared {
+        if is_share_group {
             current = self.share_reset_starts(group, &partitions, to).await?;
         }
         self.plan_partition_resets(group, partitions, &current, to, from_file).await
@@ -198,8 +198,8 @@ impl Cluster {
     /// Commits the planned offsets, or sets a share group's start offsets. The group must be empty.
     pub async fn apply_offset_reset(&mut self, group: &str, resets: &[OffsetReset]) -> Outcome {
         let offsets = resets.iter().map(|one| (one.partition.clone(), one.to)).collect();
-        let (_, is_shared) = self.current_group_offsets(group).await?;
-        if is_shared {
+        let (_, is_share_group) = self.current_group_offsets(group).await?;
+        if is_share_group {
             return self.alter_share_group_offsets(group, &offsets).await;
         }
         self.alter_consumer_group_offsets(group, &offsets).await

@@ -114,6 +114,7 @@ impl Cluster {
             let end = ends.get(&partition).copied().flatten().unwrap_or(i64::MAX);
             let summary = StoredProgress { start: reported.start, finished: None };
             let stored = stored.remove(&partition).unwrap_or(summary);
+            // The lag counts the unfinished records, so the other offsets after the start are finished.
             let finished_max = (end - reported.start - reported.lag.unwrap_or(0)).max(0);
             let may_trail = stored.finished.is_none() && finished_max > 0;
             (partition, Progress { stored, may_trail, finished_max, end })

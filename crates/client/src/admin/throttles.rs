@@ -24,6 +24,10 @@ pub const LOG_DIR_RATE_KEY: &str = "replica.alter.log.dirs.io.max.bytes.per.seco
 
 /// The config source of a value that is set on the topic.
 const DYNAMIC_TOPIC_CONFIG: i8 = 1;
+/// The operations of IncrementalAlterConfigs.
+const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
 
 /// A change to one of a topic's [`REPLICA_KEYS`]. The controller applies it to the current list, so it keeps
 /// the entries that others add at the same time.
@@ -76,9 +80,9 @@ impl Cluster {
                 Some(Vec::from_iter(entries.iter().map(String::as_str)).join(",").into())
             };
             let (config_operation, value) = match edit.as_ref()? {
-                ListEdit::Delete => (1, None),
-                ListEdit::Append(entries) => (2, joined(entries)),
-                ListEdit::Subtract(entries) => (3, joined(entries)),
+                ListEdit::Delete => (DELETE, None),
+                ListEdit::Append(entries) => (APPEND, joined(entries)),
+                ListEdit::Subtract(entries) => (SUBTRACT, joined(entries)),
             };
             Some(AlterableConfig {
                 name: key.into(),

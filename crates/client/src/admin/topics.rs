@@ -127,6 +127,7 @@ impl Cluster {
             ..Default::default()
         };
         let (brokers, limit) = (self.nodes.clone(), PROPAGATION_MAX.min(self.target.timeout));
+        // Ask each broker again for as long as it lacks the topic or its last partition.
         let wait = async {
             for id in brokers.into_keys() {
                 while let Ok(response) = self.call_broker(id, &request, i16::MAX).await

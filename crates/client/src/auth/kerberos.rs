@@ -126,7 +126,7 @@ impl User {
         let realms = realms()?;
         let now_s = now_millis() / 1000;
         let default = realms.default.clone().unwrap_or_default();
-        let granting = match &self.source {
+        let source = match &self.source {
             Source::Keytab { path, principal } => TicketSource::Keytab(
                 Box::new(read(path, Keytab::parse)?),
                 Principal::parse(principal, &default),
@@ -137,7 +137,7 @@ impl User {
                 })?)
             }
         };
-        let client = granting.client().clone();
+        let client = source.client().clone();
         let realm = realms.of_host(host).unwrap_or(&client.realm);
         let service = Principal::service(&self.service, host, realm);
         let key = (client, service);
@@ -147,7 +147,7 @@ impl User {
         {
             return Ok(Credentials::Ticket(Box::new(ticket)));
         }
-        let ticket = granting.ticket(&realms, &key.1, now_s).await?;
+        let ticket = source.ticket(&realms, &key.1, now_s).await?;
         if let Ok(mut tickets) = self.tickets.0.lock() {
             tickets.retain(|_, ticket| ticket.ends_s > now_s);
             tickets.insert(key, ticket.clone());

@@ -64,11 +64,12 @@ fn to_java_settings(settings: &Properties) -> Result<Properties, String> {
             }
             _ => continue,
         };
+        // `ssl.truststore` or `ssl.keystore`.
         let store = name.split('.').take(2).collect::<Vec<_>>().join(".");
         java.extend([(name.to_owned(), text), (format!("{store}.type"), "PEM".to_owned())]);
     }
-    let has_trust = ["ssl.truststore.location", "ssl.truststore.certificates"];
-    if let (None, Some(system)) = (java.first(&has_trust), system_ca_file()) {
+    let trust_keys = ["ssl.truststore.location", "ssl.truststore.certificates"];
+    if let (None, Some(system)) = (java.first(&trust_keys), system_ca_file()) {
         let pair = |name: &str, value: &str| (format!("ssl.truststore.{name}"), value.to_owned());
         java.extend([pair("type", "PEM"), pair("location", system)]);
     }

@@ -68,12 +68,14 @@ impl Cluster {
             };
             let mut response = within(limit, address, connection.call(request, max)).await;
             if response.as_mut().is_ok_and(|response| self.mutes_for_too_long::<R>(response)) {
+                // Drop the muted connection instead of caching it.
                 return response;
             }
             if !matches!(response, Err(Failure::Unreachable(_))) {
                 self.connections.insert(address.clone(), connection);
                 return response;
             }
+            // The cache no longer has the connection, so a second round opens a new one and is the last.
             if !is_reused || started.elapsed() >= limit.unwrap_or(self.target.timeout) {
                 return response;
             }

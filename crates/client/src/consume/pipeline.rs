@@ -123,10 +123,11 @@ impl Pipeline {
 
     fn send(&mut self, wait: Duration) {
         for (node, leader) in self.leaders.iter_mut().filter(|(_, it)| it.in_flight.is_none()) {
-            let (last, first) = leader.partitions.split_at(leader.turn % leader.partitions.len());
-            let ready = first
+            let (before_turn, from_turn) =
+                leader.partitions.split_at(leader.turn % leader.partitions.len());
+            let ready = from_turn
                 .iter()
-                .chain(last)
+                .chain(before_turn)
                 .filter(|it| !self.paused.contains(it) && !self.out_of_range.contains(it));
             leader.requested = ready
                 .clone()

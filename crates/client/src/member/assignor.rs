@@ -56,6 +56,7 @@ impl Assignor {
             Self::Sticky | Self::CooperativeSticky => sticky(members, counts, &previous),
         };
         if self == Self::CooperativeSticky {
+            // A partition that moves gets no owner in this round, so that its previous owner revokes it first.
             owners.retain(|partition, at| previous.get(partition).is_none_or(|old| old == at));
         }
         let of = |at| owners.iter().filter(move |(_, owner)| **owner == at).map(|(p, _)| p.clone());
@@ -87,6 +88,7 @@ fn range(members: &[Subscriber], counts: &PartitionCounts) -> Owners {
 fn round_robin(members: &[Subscriber], counts: &PartitionCounts) -> Owners {
     let mut next = 0;
     let owner = |partition: TopicPartition| {
+        // The first subscriber from `next` on, or else the first of all.
         let at = subscribers(members, &partition.topic).min_by_key(|at| (*at < next, *at))?;
         next = at + 1;
         Some((partition, at))
@@ -95,6 +97,7 @@ fn round_robin(members: &[Subscriber], counts: &PartitionCounts) -> Owners {
 }
 
 fn sticky(members: &[Subscriber], counts: &PartitionCounts, previous: &Owners) -> Owners {
+    // An owner is a member's index, or `None` for a partition that no subscriber owned before.
     let mut all: Vec<_> = counts.iter().flat_map(partitions).map(|p| (None, p)).collect();
     let mut loads: BTreeMap<Option<usize>, usize> = BTreeMap::new();
     for (owner, partition) in &mut all {

@@ -93,7 +93,8 @@ impl Queue {
 
     /// Removes the first batch, which the leader has appended. Returns its record count.
     pub(super) fn acknowledge(&mut self) -> usize {
-        let count = self.reject().map_or(0, |batch| batch.count);
+        self.attempts = None;
+        let count = self.pop().map_or(0, |batch| batch.count);
         self.options = self.options_after(count);
         count
     }

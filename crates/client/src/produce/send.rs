@@ -173,6 +173,7 @@ impl Producer {
         if is_sequence_lost(&failure) {
             queue.bump_epoch();
         }
+        // Only these errors concern the batch itself. The caller retries or abandons the partition after any other.
         if !is_too_large && !matches!(failure.code(), Some(InvalidRecord | InvalidTimestamp)) {
             return Err(failure);
         }

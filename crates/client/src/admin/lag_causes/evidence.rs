@@ -20,6 +20,7 @@ use crate::{Cluster, Coordinator, TopicPartition, now_millis};
 
 /// A record is recent for this long after its timestamp.
 pub(super) const RECENT_MS: i64 = 30_000;
+/// A committed offset may be stuck once it has not changed for this long.
 pub(super) const STUCK_MS: i64 = 60_000;
 /// The most partitions, in the order of their lag, whose next record is read, or whose open transaction is described.
 const EXAMINED_MAX: usize = 10;
@@ -193,6 +194,7 @@ async fn commit_history(
     let topics = response.groups.iter().flat_map(|group| &group.topics);
     let ages = topics.flat_map(|topic| {
         topic.partitions.iter().filter_map(|part| {
+            // The field has the rate in thousandths of an offset per second.
             let OffsetAge { age_ms, rate } = OffsetAge::read(&part.unknown_tagged_fields)?;
             Some((
                 (TopicPartition::new(&*topic.name, part.partition_index), part.committed_offset),

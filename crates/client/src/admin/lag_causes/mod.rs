@@ -30,7 +30,7 @@ pub struct LagCause {
     pub record: Option<RecordPosition>,
 }
 
-/// The evidence that the caller has. Only a node knows the last three parts.
+/// The evidence that the caller has. Only a node knows `offline`, `throttled` and `epoch_changes`.
 #[derive(Debug, Default)]
 pub struct Observed {
     /// The records that wait for a share group's retry backoff.
