@@ -62,8 +62,8 @@ pub(crate) fn is_known(name: &str) -> bool {
 }
 
 impl BrokerConfig {
-    /// Topics that cannot be created in a cluster of `nodes` brokers because they are to have more
-    /// replicas, with what does not work then. `exists` tells of a topic that is there already.
+    /// Warns of each replication factor that exceeds the cluster's `nodes` brokers, and names the consequence. An
+    /// internal topic for which `exists` is true needs no warning.
     pub fn unreachable_replication(
         &self,
         nodes: usize,
@@ -88,8 +88,9 @@ impl BrokerConfig {
         ];
         let warning = |(key, topic, consequence): (&str, Option<&str>, &str)| {
             let Some(Value::Integer(factor)) = self.value(key) else { return None };
-            let reached = usize::try_from(*factor).map_or(true, |factor| factor <= nodes);
-            if reached || topic.is_some_and(&exists) {
+            let has_enough_brokers =
+                usize::try_from(*factor).map_or(true, |factor| factor <= nodes);
+            if has_enough_brokers || topic.is_some_and(&exists) {
                 return None;
             }
             let brokers = if nodes == 1 { "broker" } else { "brokers" };
@@ -102,10 +103,10 @@ impl BrokerConfig {
     }
 }
 
-/// A question with the known name that an unknown one of `kind` was meant to be, if one is near.
+/// Suggests the key of `kind` that is closest to an unknown name, if the name looks like a typo of it.
 pub(crate) fn did_you_mean(kind: Kind, name: &str) -> Option<String> {
     let meant = plain(name);
-    // More than every fifth character wrong is another name.
+    // A typo has about one wrong character in five at most.
     let allowed = (meant.len() / 5).clamp(1, 3);
     let names = kind.keys().filter(|row| !row.internal).map(|row| row.name);
     let distances = names.map(|known| (known, strsim::damerau_levenshtein(&meant, known)));
@@ -124,8 +125,8 @@ pub(crate) fn advice(name: &str) -> Option<String> {
     }
 }
 
-/// The name as properties spell it, also of an environment variable such as `KAFKA_NUM_PARTITIONS`.
-/// What is longer than any key is cut: the search costs its length.
+/// Spells a name as a property: `KAFKA_NUM_PARTITIONS` becomes `num.partitions`. A name longer than any key is
+/// truncated, because the time of the search for a similar key grows with its length.
 fn plain(name: &str) -> String {
     const CHARS_MAX: usize = 100;
     let plain: String = name.chars().take(CHARS_MAX).collect();

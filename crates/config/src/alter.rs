@@ -165,6 +165,7 @@ pub fn apply_other_broker(
     apply_to_layer(BrokerLayer::OneBroker, changes, current, false)
 }
 
+/// `has_own_file` says whether `current` holds the configuration file of a broker that the changes apply to.
 fn apply_to_layer(
     layer: BrokerLayer,
     changes: &[Change<'_>],
@@ -191,6 +192,7 @@ fn apply_to_layer(
     };
     let other = other.cloned().unwrap_or_default();
     let mut checked = after.clone();
+    // Only that broker's file has the `log.dirs` against which named cordoned directories are checked.
     checked.retain(|name, text| has_own_file || name != "cordoned.log.dirs" || text.contains('*'));
     let overlay = match layer {
         BrokerLayer::OneBroker => current.overlay(other, checked),

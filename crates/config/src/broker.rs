@@ -211,6 +211,7 @@ impl BrokerConfig {
     pub(crate) fn overlay(&self, cluster: Settings, broker: Settings) -> Overlay {
         let mut warnings = Vec::new();
         let mut rejected = Settings::new();
+        // Drops the settings that Ottla never accepts, then drops or replaces those that cannot be applied.
         let mut usable = |mut settings: Settings, per_broker: bool| {
             settings.retain(|name, text| {
                 let Some(problem) = rejected_dynamic(name, text, per_broker) else { return true };
@@ -220,11 +221,11 @@ impl BrokerConfig {
             });
             settings.retain(|name, text| match dynamic_problem(name, text, per_broker) {
                 None => true,
-                Some((problem, instead)) => {
+                Some((problem, replacement)) => {
                     warnings.push(Warning(problem));
                     text.clear();
-                    text.push_str(instead.unwrap_or_default());
-                    instead.is_some()
+                    text.push_str(replacement.unwrap_or_default());
+                    replacement.is_some()
                 }
             });
             settings
@@ -556,8 +557,7 @@ fn dynamic_problem(
     Some((unreadable("a dynamic setting", row, &problem), row.keeps))
 }
 
-/// Parses a dynamic setting of a broker. That a retention of nothing is refused, `checks` sees to at a
-/// start.
+/// Parses a dynamic setting of a broker. It rejects `log.retention.ms=0`, as `checks` does for the file at startup.
 pub(crate) fn parse_dynamic(row: &KeyDef, text: &str) -> Result<Value, ConfigError> {
     match row.parse(text)? {
         Value::Integer(0) if row.name == "log.retention.ms" => {
@@ -587,7 +587,7 @@ fn owned(pairs: &[(&str, &str)]) -> Settings {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
-/// The two spellings of the id stand for each other, as Kafka reports them.
+/// Copies `broker.id` to `node.id` or the reverse if only one is set, because Kafka reports both.
 fn spell_node_id(settings: &mut Settings) {
     for (from, to) in [("broker.id", "node.id"), ("node.id", "broker.id")] {
         if !settings.contains_key(to)

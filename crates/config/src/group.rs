@@ -146,8 +146,8 @@ pub(crate) const RECORD_LOCK_DURATION: Bounded = (
 );
 
 impl GroupConfig {
-    /// A group's overrides over the broker's defaults. An override outside the broker's bounds,
-    /// which may have moved since it was set, counts as the nearest bound; an unusable one not.
+    /// Applies a group's overrides to the broker's defaults. An override outside the broker's bounds, which may have
+    /// moved since it was set, counts as the nearest bound. One that cannot be parsed is ignored.
     pub fn new(overrides: &Settings, broker: &BrokerConfig) -> Self {
         let number = |bounded: Bounded| bounded_value(bounded, overrides, broker);
         let times = |[session, heartbeat, assignment]: [Bounded; 3]| GroupTimes {

@@ -37,6 +37,7 @@ impl<T: KeyType> Key<T> {
             }
             areas = more;
         }
+        // This always fails, so that an unknown name is a compile error.
         assert!(index == usize::MAX, "no row has this name");
         Self { index, value: PhantomData }
     }

@@ -1,6 +1,6 @@
-//! The levels of the process log by the names that people bring, in the words of the logging library.
+//! Translates the common names of log levels into the directives of the logging library.
 
-/// What a level may be called; the rest of a row says what it is here.
+/// Each level's name in the logging library, and the names that are accepted for it.
 const LEVELS: [(&str, &[&str]); 6] = [
     ("off", &["off", "none"]),
     ("error", &["error", "err", "fatal", "critical", "crit", "alert", "emerg", "panic", "severe"]),
@@ -34,7 +34,7 @@ fn directive(part: &str) -> Option<String> {
             Some(format!("{}={}", module.trim(), level(name.trim())?))
         }
         Some(_) => None,
-        // A module of this program alone: everything of it.
+        // One of Ottla's modules without a level logs everything.
         None if part.starts_with("ottla") && is_module(part) => Some(format!("{part}=trace")),
         None => level(part).map(str::to_owned),
     }

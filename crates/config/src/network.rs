@@ -150,7 +150,8 @@ fn protocols(
         map.retain(|(known, _)| *known != name);
         map.push((name, protocol));
     }
-    let secured = |name: &str| SecurityProtocol::of(name).is_some_and(|p| p.id() != 0);
+    let secured =
+        |name: &str| SecurityProtocol::of(name).is_some_and(|p| p != SecurityProtocol::Plaintext);
     let listener_name = |text: &str| text.split_once("://").map_or("", |(name, _)| name).to_owned();
     let any_secured = controller_names.iter().any(|name| secured(name))
         || input.listeners.iter().any(|text| secured(&listener_name(text)));

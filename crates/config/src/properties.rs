@@ -36,11 +36,12 @@ pub struct Decoded {
 pub fn decode(bytes: &[u8]) -> Result<Decoded, ConfigError> {
     let (encoding, content) = Encoding::detect(bytes);
     match text::decode(bytes) {
-        // Java takes the mark for a part of the first key, so nobody had the file read that way.
+        // The file has a byte order mark. Java takes that for a part of the first key, so nobody relies on its reading.
         Ok(text) if content.len() < bytes.len() => return Ok(Decoded { text, in_java: None }),
         Err(why) if encoding != Encoding::Utf8 || bytes.contains(&0) => {
             return Err(ConfigError::conflict(why));
         }
+        // UTF-8 without a mark, or text that may be ISO 8859-1, is decoded line by line.
         _ => {}
     }
     let latin_1 = |bytes: &[u8]| bytes.iter().copied().map(char::from).collect::<String>();

@@ -83,6 +83,7 @@ impl TopicSettings {
             lag(self.remote_copy_lag_ms, local_retention_ms),
             lag(self.remote_copy_lag_bytes, local_retention_bytes),
         );
+        // With two unlimited lags no segment would ever be copied, so copy at once instead.
         let (copy_lag_ms, copy_lag_bytes) =
             if lags == (UNLIMITED, UNLIMITED) { (0, 0) } else { lags };
         Some(Tiering {

@@ -50,6 +50,7 @@ impl TopicSettings {
                     .to_owned(),
             ));
         }
+        // While a restore is pending or read-only, the topic must neither delete nor add remote segments.
         if config.ottla_remote_restore.is_some() {
             (config.retention_ms, config.retention_bytes) = (-1, -1);
             config.remote_log_copy_disable = true;

@@ -48,9 +48,9 @@ impl KeyDef {
         Ok(value)
     }
 
-    /// The value of a stored setting, which another release or another broker may have let through.
-    /// `None` if it cannot be read and the default may stand in; where the default could delete records
-    /// that the setting kept, `KeyDef::keeps` stands in. The problem comes with it.
+    /// Parses a stored setting, which another release or another broker may have accepted. Returns the value to use,
+    /// and the error if the setting is invalid. The value is then `KeyDef::keeps` where the default could delete
+    /// records, and otherwise `None`, which stands for the default.
     pub fn parse_stored(&self, text: &str) -> (Option<Value>, Option<ConfigError>) {
         match self.parse(text) {
             Ok(value) => (Some(value), None),
