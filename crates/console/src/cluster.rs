@@ -145,8 +145,9 @@ impl Cluster {
         let mut epochs = self.epochs.lock();
         let mut seen = BTreeMap::new();
         for group in samples.latest.values().flatten().flatten() {
-            let is_new = |(since, _): &(Monotonic, i32)| now < since.plus_millis(EPOCH_WINDOW_MS);
-            let known = epochs.remove(&group.id).filter(is_new);
+            let is_current =
+                |(since, _): &(Monotonic, i32)| now < since.plus_millis(EPOCH_WINDOW_MS);
+            let known = epochs.remove(&group.id).filter(is_current);
             seen.insert(group.id.clone(), known.unwrap_or((now, group.epoch)));
         }
         *epochs = seen;
@@ -272,8 +273,9 @@ impl Cluster {
                 PendingReport::Sent(response) => {
                     let mut response = response.await;
                     if let Err(CallError::Disconnected(_)) = response {
-                        let probed = self.unsupported_peers.probe(&self.broker, node).await;
-                        if probed.map_err(|error| failed(&error))? {
+                        // A broker that does not know the query closes the connection, but so does one that restarts.
+                        let is_unsupported = self.unsupported_peers.probe(&self.broker, node).await;
+                        if is_unsupported.map_err(|error| failed(&error))? {
                             return Err(ReportError::Unsupported);
                         }
                         response = send_query(&self.broker, node, &query, timeout(&query)).await;

@@ -98,6 +98,7 @@ fn time_lag(partitions: &[Position], now: Timestamp) -> Option<i64> {
 }
 
 fn members(members: Vec<GroupMember>, partitions: &[Position]) -> Vec<Member> {
+    // The lag of each member, and the number of its partitions whose lag is unknown.
     let mut lags: BTreeMap<&str, (i64, usize)> = BTreeMap::new();
     for entry in partitions {
         if let Some(member) = &entry.row.member {
@@ -107,8 +108,8 @@ fn members(members: Vec<GroupMember>, partitions: &[Position]) -> Vec<Member> {
         }
     }
     let members = members.into_iter().map(|member| Member {
-        lag: lags.get(&*member.id).map_or(0, |sums| sums.0),
-        unknown_lag_partitions: lags.get(&*member.id).map_or(0, |sums| sums.1),
+        lag: lags.get(&*member.id).map_or(0, |(lag, _)| *lag),
+        unknown_lag_partitions: lags.get(&*member.id).map_or(0, |(_, unknown)| *unknown),
         id: member.id,
         client_id: member.client_id,
         host: member.host.trim_start_matches('/').to_owned(),

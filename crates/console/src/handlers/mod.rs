@@ -87,12 +87,21 @@ struct Context<'a> {
 }
 
 /// Reports an action as failed if its request times out before the outcome is known.
-struct AuditGuard<'a>(Context<'a>, Option<Action<'a>>);
+struct AuditGuard<'a> {
+    ctx: Context<'a>,
+    /// `None` once the action has been reported.
+    action: Option<Action<'a>>,
+}
 
 impl AuditGuard<'_> {
     fn report(&mut self, outcome: Outcome<'_>) {
-        if let Some(action) = self.1.take() {
-            audit::action(&self.0.console.cluster.broker, &self.0.caller.identity, action, outcome);
+        if let Some(action) = self.action.take() {
+            audit::action(
+                &self.ctx.console.cluster.broker,
+                &self.ctx.caller.identity,
+                action,
+                outcome,
+            );
         }
     }
 }
@@ -158,7 +167,7 @@ impl Context<'_> {
         action: Action<'_>,
         work: impl Future<Output = Handled<T>>,
     ) -> Handled<T> {
-        let mut guard = AuditGuard(*self, Some(action));
+        let mut guard = AuditGuard { ctx: *self, action: Some(action) };
         let result = if self.caller.is_logged_in {
             work.await
         } else {

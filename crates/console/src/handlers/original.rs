@@ -51,6 +51,7 @@ impl Original {
                 let stale = format!("__{name}_schema_id");
                 headers.retain(|header| *header.key != *stale.as_bytes());
             } else if std::mem::replace(part, kept).is_some() {
+                // The draft had a part of its own, which the original's would silently overwrite.
                 return Err(ApiError::bad_request(format!(
                     "a {name} requires original.replace_{name}"
                 )));

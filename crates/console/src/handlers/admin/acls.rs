@@ -64,8 +64,9 @@ pub(super) async fn create(ctx: Context<'_>) -> Handled<Changed> {
     let work = async {
         parsed?;
         let acls = body.acls()?;
+        let is_verbatim = false;
         acls.iter()
-            .try_for_each(|acl| acl_check::check(acl, false))
+            .try_for_each(|acl| acl_check::check(acl, is_verbatim))
             .map_err(ApiError::bad_request)?;
         ctx.kafka().await?.create_acls(&acls).await.map_err(rejection)?;
         ctx.await_metadata(|image| acls.iter().all(|acl| exists(image, acl))).await;

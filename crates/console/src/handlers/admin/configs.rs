@@ -18,7 +18,7 @@ use crate::transport;
 /// The maximum number of settings in one change.
 const SETTINGS_MAX: usize = 200;
 
-/// The throttles of reassignments. As in Kafka, they are not declared settings, so DescribeConfigs hides them.
+/// The throttles of reassignments. They are not declared settings, so Kafka's DescribeConfigs hides their values.
 const THROTTLES: [&str; 3] = [
     "leader.replication.throttled.rate",
     "follower.replication.throttled.rate",

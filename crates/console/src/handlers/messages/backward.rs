@@ -134,14 +134,15 @@ pub(super) async fn run(
     bounds: &BTreeMap<i32, Bounds>,
     cursor: Cursor,
 ) -> Handled<Cursor> {
+    // A first window has four times its partition's even share of the rows, but not more than all of them.
     let share = (4 * scan.limits.rows / cursor.heads.len().max(1)).min(scan.limits.rows);
     let window = share.max(if scan.builder.has_filter() { SEARCH_WINDOW_MIN } else { 2 }) as i64;
     let (mut lanes, mut rest) = (Lanes::default(), Cursor::default());
     for (partition, head) in cursor.heads {
         if let Some(&bounds) = bounds.get(&partition) {
             let unscanned = Head { offset: head.offset.min(bounds.end), ..head };
-            let in_gap = cursor.windows.get(&partition).copied();
-            let (window, is_in_gap) = (in_gap.unwrap_or(window), in_gap.is_some());
+            let gap_window = cursor.windows.get(&partition).copied();
+            let (window, is_in_gap) = (gap_window.unwrap_or(window), gap_window.is_some());
             lanes.insert(Lane { bounds, unscanned, matches: VecDeque::new(), window, is_in_gap });
         } else if scan.unavailable.contains_key(&partition) {
             rest.heads.insert(partition, head);
@@ -290,6 +291,7 @@ impl Lane {
         if is_predictable && unread > 1 && builder.exported_bytes(next) >= bytes_max {
             return Some(1);
         }
+        // The number of offsets whose matches would fit into `bytes_max`, judging by those read so far.
         let fitting = read.saturating_mul(bytes_max as i64).checked_div(window.bytes as i64)?;
         (is_full || is_predictable && fitting < unread / 4).then(|| fitting.clamp(1, unread))
     }
@@ -303,6 +305,7 @@ impl Lane {
     ) -> Result<(), String> {
         let Head { partition, offset: end, .. } = self.unscanned;
         let start = self.window_start();
+        // A fetch that ends inside the window does not count.
         if let Some(reached) = batches::end_offset(data).filter(|at| (start + 1..end).contains(at))
         {
             self.window = (end - reached).min((end - start) / 2);
@@ -337,6 +340,7 @@ impl Lane {
             self.window = smaller;
             return Ok(());
         }
+        // The read stopped early: at an error, or because the request is overdue.
         if progress.position < end {
             // Shrink after an error, too: the records after a corrupt batch are readable.
             self.window = if progress.error.is_some() { (end - start) / 2 } else { 1 };

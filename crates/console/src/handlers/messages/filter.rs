@@ -41,6 +41,7 @@ impl Filter {
             json.extend([true, false].map(|at| normalized(text, at).flat_map(fold).collect()));
         }
         let text = text.to_ascii_lowercase();
+        // A filter that consists of pairs of hexadecimal digits and spaces also stands for those bytes.
         let digits = text.chars().filter(|c| *c != ' ').map(|c| c.to_digit(16));
         let digits = digits.collect::<Option<Vec<_>>>().unwrap_or_default();
         let bytes: Option<Vec<u8>> = match digits.as_chunks() {
@@ -96,6 +97,7 @@ fn contains(data: &[u8], needle: &Finder<'_>, append: fn(&mut Vec<u8>, &[u8])) -
     let mut text = Vec::new();
     data.chunks(CHUNK_BYTES).any(|chunk| {
         if text.len() > needle.needle().len() {
+            // Keep the end of the previous chunk, so that a match can span two chunks.
             text.drain(..text.len() - needle.needle().len());
         }
         append(&mut text, chunk);
