@@ -14,6 +14,7 @@ use ottla_protocol::records::{
 };
 
 use crate::error::{AppendError, Context, StorageError};
+use crate::index_file::{Entry as _, OffsetEntry, TimeEntry};
 use crate::location::ext;
 use crate::log::{Active, Log, PendingAbortEntry};
 use crate::marker::build_marker;
@@ -333,9 +334,9 @@ impl Log {
         }
         // The time index reserves space for the entry that is added when the segment is rolled.
         Ok(segment.index.len(&self.loc)?.saturating_add(entries)
-            > settings.topic.segment_index_bytes / 8
+            > settings.topic.segment_index_bytes / OffsetEntry::SIZE
             || segment.time_index.len(&self.loc)?.saturating_add(entries)
-                >= settings.topic.segment_index_bytes / 12)
+                >= settings.topic.segment_index_bytes / TimeEntry::SIZE)
     }
 
     /// Rolls a new segment at the log end offset, unless the active segment is empty.

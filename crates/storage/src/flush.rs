@@ -197,6 +197,7 @@ impl AuxiliaryFiles {
         if directory.has_later_epochs(*change) { None } else { Some(epochs) }
     }
 
+    /// Runs the renames that retention has left pending.
     fn retire(&self) -> io::Result<()> {
         self.retention_renames.as_ref().map_or(Ok(()), NamesWork::run_for_io)
     }
@@ -401,9 +402,9 @@ impl Log {
     }
 
     fn try_close(&mut self, now: Now) -> Result<(), StorageError> {
-        let last = self.trim_active_segment()?;
-        let (auxiliary, covers) = self.auxiliary_files(last.snapshot)?;
-        let work = self.flush_of(self.unsynced_files(last.indexes)?, auxiliary, covers);
+        let closing = self.trim_active_segment()?;
+        let (auxiliary, covers) = self.auxiliary_files(closing.snapshot)?;
+        let work = self.flush_of(self.unsynced_files(closing.indexes)?, auxiliary, covers);
         if !work.is_empty() {
             work.run().context("sync", &self.loc.dir)?;
             self.flushed(work.covers, now);
@@ -420,11 +421,11 @@ impl Log {
     pub fn shared_close(&mut self) -> Result<Option<SharedFlush>, StorageError> {
         self.begin_change()?;
         let trimmed = self.trim_active_segment();
-        let last = self.offline_if_fatal(trimmed)?;
-        let (auxiliary, covers) = self.auxiliary_files(last.snapshot)?;
+        let closing = self.offline_if_fatal(trimmed)?;
+        let (auxiliary, covers) = self.auxiliary_files(closing.snapshot)?;
         let unsynced = &self.unsynced;
         let durable = auxiliary.is_empty()
-            && !last.indexes
+            && !closing.indexes
             && unsynced.flushed >= self.next_offset
             && !unsynced.dir_entries.pending()
             && !unsynced.new_dir

@@ -73,6 +73,7 @@ impl OpenFiles {
             }
             let Some((_, found)) = slots.by_position.pop_first() else { break };
             match found.file.try_lock().as_deref_mut() {
+                // The file is already closed, so it only leaves the queue.
                 Some(None) => {}
                 Some(file) if !found.used.swap(false, Ordering::Relaxed) => {
                     found.was_evicted.store(true, Ordering::Relaxed);

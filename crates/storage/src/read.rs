@@ -287,8 +287,8 @@ impl LogReader<'_> {
         while from < upper_bound
             && let Some(segment) = self.log.segments.get(at)
         {
-            let last = at + 1 == self.log.segments.len();
-            if let Some(slice) = self.read_segment(segment, last, &request)? {
+            let is_active = at + 1 == self.log.segments.len();
+            if let Some(slice) = self.read_segment(segment, is_active, &request)? {
                 return Ok(LogSlice { segment: at, ..slice });
             }
             // Compaction may have removed the segment's last records, so continue in the next
@@ -321,12 +321,13 @@ impl LogReader<'_> {
     fn read_segment(
         &self,
         segment: &Segment,
-        last: bool,
+        is_active: bool,
         request: &ReadRequest,
     ) -> Result<Option<LogSlice>, StorageError> {
         let recent =
-            if last { self.log.active.tail.find(request.from, segment.size) } else { None };
+            if is_active { self.log.active.tail.find(request.from, segment.size) } else { None };
         let (position, first_end, base, may_be_compacted) = match recent {
+            // The cached position does not show whether the batch was compacted, so assume that it was.
             Some(recent) => (recent.position, recent.end, recent.base_offset, true),
             None => match segment.find_for_read(self.loc, request.from)? {
                 Some((position, entry)) => {
@@ -335,7 +336,7 @@ impl LogReader<'_> {
                 None => return Ok(None),
             },
         };
-        let end = self.end_position(segment, last, request.upper_bound)?;
+        let end = self.end_position(segment, is_active, request.upper_bound)?;
         if position >= end {
             return Ok(Some(self.slice(segment, position, 0, base)?));
         }
@@ -350,8 +351,8 @@ impl LogReader<'_> {
         slice.first_batch_incomplete = slice.len < first_len;
         slice.may_start_empty =
             first_len as usize == BATCH_HEADER_LEN || (may_be_compacted && base < request.from);
-        slice.is_last = last && slice.len == end - position;
-        slice.continues = !last && end == segment.size;
+        slice.is_last = is_active && slice.len == end - position;
+        slice.continues = !is_active && end == segment.size;
         let limit = position + slice.len;
         if request.trims && first_end < limit && limit < end {
             let boundary = match recent {
@@ -361,7 +362,7 @@ impl LogReader<'_> {
             slice.trimmed_bytes = boundary.map_or(0, |boundary| limit - boundary.max(first_end));
             slice.len -= slice.trimmed_bytes;
         }
-        if last {
+        if is_active {
             slice.tail = self.log.active.tail.bytes(&self.loc.tail_cache, segment.size - position);
         }
         Ok(Some(slice))
@@ -372,19 +373,19 @@ impl LogReader<'_> {
     fn end_position(
         &self,
         segment: &Segment,
-        last: bool,
+        is_active: bool,
         bound: Offset,
     ) -> Result<u32, StorageError> {
         let next = self.log.segments.get(self.log.segment_at(segment.base) + 1);
-        let past = if last {
+        let is_past_segment = if is_active {
             bound >= self.log.next_offset
         } else {
             next.is_some_and(|n| n.base <= bound)
         };
-        if past {
+        if is_past_segment {
             return Ok(segment.size);
         }
-        if last && let Some(recent) = self.log.active.tail.find(bound, segment.size) {
+        if is_active && let Some(recent) = self.log.active.tail.find(bound, segment.size) {
             return Ok(recent.position);
         }
         let found = segment.find(self.loc, bound)?;
@@ -434,13 +435,14 @@ impl LogReader<'_> {
     ) -> Result<Vec<AbortedTxn>, StorageError> {
         let mut found = Vec::new();
         for segment in self.log.segments.iter().skip(self.log.segment_at(from)) {
-            let whole = txn_index::scan(self.loc, segment.base, segment.txn_len, from, |txn| {
-                if txn.first_offset < upper_bound {
-                    found.push(txn);
-                }
-                txn.last_stable_offset < upper_bound
-            })?;
-            if !whole {
+            let may_have_more =
+                txn_index::scan(self.loc, segment.base, segment.txn_len, from, |txn| {
+                    if txn.first_offset < upper_bound {
+                        found.push(txn);
+                    }
+                    txn.last_stable_offset < upper_bound
+                })?;
+            if !may_have_more {
                 break;
             }
         }

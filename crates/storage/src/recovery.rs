@@ -24,7 +24,7 @@ use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{Context, StorageError};
 use crate::first_copy::FirstCopy;
 use crate::flush::epoch_path;
-use crate::index_file::OffsetEntry;
+use crate::index_file::{Entry as _, OffsetEntry, TimeEntry};
 use crate::location::{LogDisk, LogLocation, ext, parse_name};
 use crate::log::{Active, Log, Unsynced};
 use crate::producers::{Producers, TxnEnd};
@@ -124,6 +124,7 @@ impl Log {
         }
         log.restore_txn_indexes(&files, options)?;
         log.check_index_files(&files, &mut recovery.report)?;
+        // The offset from which crash recovery has scanned the log; `None` if the log needed no recovery.
         let rebuilt_from = if options.clean && log.find_clean_end(options.recovery_point)? {
             log.unsynced.flushed = log.next_offset;
             None
@@ -229,9 +230,9 @@ impl Log {
         // A log without records keeps the epoch at its end, because no batch shows which history it belongs to.
         let is_empty = self.log_start == self.next_offset;
         let kept_end = if is_empty { self.next_offset.plus(1) } else { self.next_offset };
-        let end = self.epochs.truncate_from_end(kept_end);
-        let start = self.epochs.truncate_from_start(self.log_start);
-        if end || start {
+        let has_trimmed_end = self.epochs.truncate_from_end(kept_end);
+        let has_trimmed_start = self.epochs.truncate_from_start(self.log_start);
+        if has_trimmed_end || has_trimmed_start {
             self.unsynced.epochs.change();
         }
     }
@@ -682,6 +683,8 @@ impl Reindexer<'_> {
         Ok(position)
     }
 
+    /// Returns the position and the last offset of the last indexed batch below `indexed_to`, if that batch is
+    /// intact and agrees with both indexes.
     fn verified_hint(
         &self,
         segment: &Segment,
@@ -758,6 +761,7 @@ fn suffixed(path: &std::path::Path, suffix: &str) -> PathBuf {
     PathBuf::from(name)
 }
 
+/// Returns the entries of the log's directory, and whether the directory had to be created.
 fn list_or_create(loc: &LogLocation) -> Result<(Vec<DirEntry>, bool), StorageError> {
     match loc.disk.list(&loc.dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -780,8 +784,8 @@ struct FileSizes {
 impl FileSizes {
     /// Whether the offset and time indexes exist and consist of whole entries.
     fn has_valid_indexes(&self) -> bool {
-        self.index.is_some_and(|len| len % 8 == 0)
-            && self.time_index.is_some_and(|len| len % 12 == 0)
+        self.index.is_some_and(|len| len.is_multiple_of(u64::from(OffsetEntry::SIZE)))
+            && self.time_index.is_some_and(|len| len.is_multiple_of(u64::from(TimeEntry::SIZE)))
     }
 }
 
@@ -814,7 +818,7 @@ impl Files {
             entries
         };
         let mut files = Self::default();
-        let mut orphans = Vec::new();
+        let mut indexes = Vec::new();
         for entry in entries.iter().filter(|entry| !entry.is_dir) {
             files.has_epochs |= entry.name == "leader-epoch-checkpoint";
             files.has_remote_start |= entry.name == REMOTE_START_FILE;
@@ -824,12 +828,12 @@ impl Files {
                 Some((base, ext::LOG)) => files.segments.entry(base).or_default().log = entry.len,
                 Some((offset, ext::SNAPSHOT)) => files.snapshots.push(offset),
                 Some((base, ext)) if ext::SEGMENT.contains(&ext) => {
-                    orphans.push((base, ext, entry))
+                    indexes.push((base, ext, entry))
                 }
                 _ => {}
             }
         }
-        for (base, ext, entry) in orphans {
+        for (base, ext, entry) in indexes {
             match files.segments.get_mut(&base) {
                 Some(found) if ext == ext::INDEX => found.index = Some(entry.len),
                 Some(found) if ext == ext::TIME_INDEX => found.time_index = Some(entry.len),

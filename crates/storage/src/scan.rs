@@ -253,7 +253,7 @@ impl<'f> Scanner<'f> {
         Ok(marker.and_then(|marker| producers.on_marker(&marker, header.base_offset, None)))
     }
 
-    /// Verifies the checksum of the entry at `position`.
+    /// Verifies the checksum of the entry at `position`. The inner error describes a corrupt entry.
     pub(crate) fn verify(
         &mut self,
         position: u32,

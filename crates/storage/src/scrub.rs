@@ -216,6 +216,7 @@ impl SegmentScrub {
     }
 
     /// Verifies the batch at the cursor, and moves past it if its length is plausible.
+    /// The inner error describes a corrupt batch.
     fn verify_next(&mut self, scanner: &mut Scanner<'_>) -> io::Result<Result<(), String>> {
         let (position, entry) = match scanner.step()? {
             Step::Entry { position, entry } => (position, entry),

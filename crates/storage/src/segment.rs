@@ -127,6 +127,7 @@ impl Segment {
         if let Some(hint) = hint.filter(|hint| hint.position < self.size) {
             // Treat the index entry only as a hint, because a crash can leave index pages stale.
             match self.find_from(loc, hint.position, target)? {
+                // If the indexed batch itself starts above `target`, the hint may have skipped the right batch.
                 Found::At(position, entry)
                     if position > hint.position || entry.base_offset <= target =>
                 {
@@ -203,6 +204,7 @@ impl Segment {
         let file = self.file(loc).ok()?;
         let mut scanner = Scanner::new(file.as_ref(), start, self.size, SEEK_CHUNK);
         let mut next = None;
+        // The index entry describes only the first batch of the scan, so `take` compares it once.
         while let Step::Entry { position, entry } = scanner.step().ok()?
             && hint.take().is_none_or(|hint| hint.offset == entry.last_offset)
             && entry.offset_error(self.base, next.unwrap_or(self.base)).is_none()

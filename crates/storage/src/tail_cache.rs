@@ -51,10 +51,15 @@ impl TailCache {
     /// cache is full, only one in [`ADMITS_EVERY`] reads of uncached logs starts caching.
     pub(crate) fn admit(&self, tail: &Arc<TailBytes>) {
         match &mut *tail.0.lock() {
-            Some(buffer) => return buffer.unread = 0,
+            Some(buffer) => {
+                buffer.unread = 0;
+                return;
+            }
             absent => {
                 let misses = self.misses.fetch_add(1, Ordering::Relaxed);
-                if misses >= LOGS_MAX && !misses.is_multiple_of(ADMITS_EVERY) {
+                // Each of the first `LOGS_MAX` misses has added a log.
+                let is_full = misses >= LOGS_MAX;
+                if is_full && !misses.is_multiple_of(ADMITS_EVERY) {
                     return;
                 }
                 *absent = Some(Buffer::default());

@@ -441,6 +441,7 @@ fn check_records(
         (header.timestamp_type() == TimestampType::LogAppendTime).then_some(header.max_timestamp);
     let (earliest, latest) =
         fixed.map_or((summary.min_timestamp, summary.max_timestamp), |time| (time, time));
+    // A record without a timestamp (-1) hides the earliest real one, so each record must then be checked.
     let are_times_valid = rules.timestamp_type() == TimestampType::LogAppendTime
         || (in_range(earliest, rules, now)
             && in_range(latest, rules, now)

@@ -75,6 +75,7 @@ impl Log {
             && !part.is_empty()
         {
             self.append_replicated(part, now)?;
+            // `rewind_to_first_batch` may have lowered the log start offset, so restore it.
             self.increase_log_start_offset(log_start);
             rest = after;
         }

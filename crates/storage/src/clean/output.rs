@@ -169,8 +169,9 @@ impl Output {
                 Some(TimeEntry { timestamp: entry.max_timestamp, offset: entry.last_offset });
         }
         // Reserve space in the time index for the final entry that `finish` adds.
-        let has_capacity = (self.index.len() + 8).max(self.time_index.len() + 24)
-            <= u64::from(self.limits.bytes_max);
+        let index_bytes = self.index.len() + u64::from(OffsetEntry::SIZE);
+        let time_index_bytes = self.time_index.len() + 2 * u64::from(TimeEntry::SIZE);
+        let has_capacity = index_bytes.max(time_index_bytes) <= u64::from(self.limits.bytes_max);
         if self.since_index > self.limits.interval && position > 0 && has_capacity {
             let position = u32::try_from(position).unwrap_or(u32::MAX);
             let indexed = OffsetEntry { offset: entry.last_offset, position };

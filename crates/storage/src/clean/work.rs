@@ -445,7 +445,7 @@ impl CleanWork {
             return Ok(Copied::More);
         };
         let rest = self.snapshot.sources.get(at.source + 1..group.end).unwrap_or_default();
-        let last = rest.iter().all(|later| later.size == 0);
+        let has_last_batch = rest.iter().all(|later| later.size == 0);
         let file = self.open(at.source)?;
         let mut scanner = Scanner::new(file.as_ref(), at.position, source.size, SCAN_CHUNK);
         while self.moved_bytes < until {
@@ -456,7 +456,7 @@ impl CleanWork {
             self.moved_bytes += u64::from(entry.size);
             at.position = position + entry.size;
             self.stats.read_bytes += u64::from(entry.size);
-            let ends_segment = last && at.position == source.size;
+            let ends_segment = has_last_batch && at.position == source.size;
             let bytes = scanner.read_entry(position, &entry).at("read", || self.path(&source))?;
             let Filtered { retained, aborted } = self
                 .filter_batch(bytes, &source, ends_segment)

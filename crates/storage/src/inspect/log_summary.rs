@@ -59,7 +59,7 @@ impl LogSummary {
             highest_epoch: epochs.latest().unwrap_or(LeaderEpoch::NONE),
             highest_producer_id: -1,
         };
-        let mut from = Offset::ZERO;
+        let mut scan_from = Offset::ZERO;
         for (offset, path) in files_of(ext::SNAPSHOT).rev() {
             let Ok(producers) = producer_snapshot(&files::read(disk, &path)?.unwrap_or_default())
             else {
@@ -69,12 +69,12 @@ impl LogSummary {
                 summary.add_producer(producer.producer_id.0);
             }
             if on_batch.is_none() {
-                from = offset.min(recovery_point);
+                scan_from = offset.min(recovery_point);
             }
             break;
         }
         let segments: Vec<_> = files_of(ext::LOG).collect();
-        let first = segments.iter().rposition(|(base, _)| *base < from).unwrap_or(0);
+        let first = segments.iter().rposition(|(base, _)| *base < scan_from).unwrap_or(0);
         let mut scan = Scan { summary, recovery_point, on_batch, is_compacted: false };
         let mut is_intact = true;
         let mut previous_base = None;
@@ -82,11 +82,13 @@ impl LogSummary {
             let is_reachable = previous_base.is_some_and(|previous| can_reach(previous, *base));
             previous_base = Some(*base);
             let has_gap = is_reachable && *base != scan.summary.end && !scan.is_compacted;
+            // Crash recovery would truncate the log before this unflushed segment.
             if *base > recovery_point && (has_gap || !is_intact) {
                 break;
             }
             let index = files::read(disk, &path.with_extension("index"))?.unwrap_or_default();
-            let hint = offset_index(&index, *base).into_iter().rfind(|(offset, _)| *offset < from);
+            let hint =
+                offset_index(&index, *base).into_iter().rfind(|(offset, _)| *offset < scan_from);
             let file = disk.open(path, OpenMode::Read).at("open", path)?;
             is_intact = scan.segment(&*file, *base, hint).at("read", path)?;
         }

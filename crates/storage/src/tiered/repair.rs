@@ -74,6 +74,8 @@ impl Log {
         if self.increase_log_start_offset(end) || end <= self.released_end() {
             return Ok(());
         }
+        // The log start offset did not rise, but `end` exceeds the remembered start offset. Only the records from
+        // `end` up to the log start offset can still be restored.
         if end < self.log_start { self.store_remote_start(end) } else { self.clear_remote_start() }
     }
 
@@ -180,6 +182,7 @@ impl Log {
         let Some(first) = self.segments.first().filter(|first| first.base > start) else {
             return Ok(());
         };
+        // Each sign suggests that remote records precede the first segment and that their epochs were lost.
         // A log that really starts at its first segment, after a truncation or retention, shows at most one sign.
         let signs = [is_blank, self.has_snapshot(first.base), first.size > 0];
         if signs.into_iter().filter(|sign| *sign).count() < 2 {

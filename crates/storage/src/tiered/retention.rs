@@ -46,12 +46,12 @@ impl Log {
     ) -> Result<Option<RetentionWait>, StorageError> {
         let Some(local) = self.settings.local_retention else { return Ok(None) };
         let count = self.expendable(self.deletable(self.limits(local), high_watermark, now)?);
-        let last = count.checked_sub(1).and_then(|at| self.segments.get(at));
-        if let (Some(last), Some(first)) = (last, self.segments.get(count)) {
-            match self.missing_for(first, Urgency::Normal) {
+        let last_deleted = count.checked_sub(1).and_then(|at| self.segments.get(at));
+        if let (Some(last_deleted), Some(first_kept)) = (last_deleted, self.segments.get(count)) {
+            match self.missing_for(first_kept, Urgency::Normal) {
                 Some(Missing::Flush) => return Ok(Some(RetentionWait::Flush)),
                 Some(Missing::Snapshot) => {
-                    let copy = self.segment_to_copy(last.base)?;
+                    let copy = self.segment_to_copy(last_deleted.base)?;
                     return Ok(copy.map(|copy| RetentionWait::ProducerSnapshot(Box::new(copy))));
                 }
                 None => {}
@@ -148,7 +148,8 @@ impl Log {
             self.increase_log_start_offset(start);
         }
         let sealed = self.segments.len().saturating_sub(1);
-        if expired > sealed && self.expendable(expired) == sealed {
+        let is_active_expired = expired > sealed;
+        if is_active_expired && self.expendable(expired) == sealed {
             self.roll_expired(now)?;
         }
         let count = self.restartable_without(self.expendable(expired), urgency);
