@@ -134,7 +134,8 @@ impl StoreIdentity {
     fn adopt(&self, known: Option<(Uuid, StoreError)>, then: OnVerified) {
         let mut state = self.state.lock();
         state.waiting.push(then);
-        if state.waiting.len() == 1 {
+        let is_first_caller = state.waiting.len() == 1;
+        if is_first_caller {
             drop(state);
             let deadline = self.runtime.monotonic().plus_millis(TIMEOUT_MS);
             let adoption = Adoption { known, deadline, unread: Vec::new(), samples: 0, found: 0 };
@@ -186,6 +187,7 @@ impl StoreIdentity {
     }
 
     fn decide(&self, Adoption { known, samples, found, .. }: Adoption) {
+        // The store counts as this cluster's if it has most of the sampled segments.
         let has_segments = 2 * found > samples;
         match known {
             // The object may exist and list transferred topics, so only a second failure allows replacing it.
@@ -247,6 +249,7 @@ impl StoreIdentity {
         match (self.recorded_id(), code) {
             (Some(recorded), _) => {
                 self.state.lock().proposed = None;
+                // INVALID_CONFIG means that the controller has rejected this id because it already has another.
                 if recorded != proposed && code == ErrorCode::InvalidConfig {
                     // An object that remains is harmless.
                     self.store.delete(vec![self.key(proposed)], Box::new(drop));

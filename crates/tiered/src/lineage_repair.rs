@@ -18,6 +18,7 @@ pub(crate) fn rebuild(lineage: &Lineage, remote: &RemoteLog, start: Offset) -> O
     } else {
         later.clone().next().map(|entry| entry.epoch)
     };
+    // `next` moves back to the lowest offset whose epoch is rebuilt, and `epoch` is the epoch at `next`.
     let (mut next, mut newest_first) = (local, Vec::new());
     newest_first.extend(epoch.map(|epoch| EpochEntry { epoch, start_offset: local }));
     while next > start

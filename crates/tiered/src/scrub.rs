@@ -93,7 +93,8 @@ impl Scrub {
         let (position, is_new) =
             state.passes.get(&key).map_or((Some(NEWEST), true), |it| (it.position, it.is_new));
         state.passes.insert(key, Pass { log, lineage, position, is_new });
-        if !std::mem::replace(&mut state.is_running, true) {
+        let was_running = std::mem::replace(&mut state.is_running, true);
+        if !was_running {
             drop(state);
             self.pause();
         }
@@ -118,6 +119,7 @@ impl Scrub {
         }
     }
 
+    /// Schedules the next check after [`PAUSE_MS`].
     fn pause(self: &Arc<Self>) {
         let this = Arc::downgrade(self);
         let check = move || this.upgrade().iter().for_each(Self::check_next);

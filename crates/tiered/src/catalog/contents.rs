@@ -159,6 +159,7 @@ impl Contents {
         let carried = self.topics.topics.iter().filter(|(id, _)| self.unknown_topics.contains(*id));
         next.topics.extend(carried.map(|(id, topic)| (id.clone(), topic.clone())));
         next.next_producer_id = next.next_producer_id.max(self.topics.next_producer_id);
+        // Adopt the time and the metadata position before the comparison, so that they alone cause no upload.
         (self.topics.time_ms, self.topics.metadata_offset) = (next.time_ms, next.metadata_offset);
         self.topics.metadata_checksum = next.metadata_checksum;
         if next != self.topics {
@@ -181,9 +182,11 @@ impl Contents {
         for (index, previous) in &self.offsets.coordinators {
             let is_loaded = next.coordinators.contains_key(index);
             let empty = Coordinator { leader_epoch: previous.leader_epoch, ..Default::default() };
+            // A loaded coordinator has described all topics that the metadata knows, so only the others carry over.
             let topics = if is_loaded { &self.unknown_topics } else { tiered };
             carry_groups(previous, next.coordinators.entry(*index).or_insert(empty), topics);
         }
+        // The time alone must cause no upload.
         next.time_ms = self.offsets.time_ms;
         if next != self.offsets {
             self.offsets = next;

@@ -46,6 +46,7 @@ const REWRITE_DELAY: Duration = Duration::from_secs(300);
 /// How often an object is denied, between successful reads of the identity, before it counts as missing. S3
 /// denies the read of a missing object unless the user may list the bucket.
 const DENIED_READS_MAX: u8 = 3;
+const FIRST_ATTEMPT: u8 = 1;
 /// The subject of the problem.
 const SUBJECT: &str = "catalog";
 /// Gives the jobs their own sequence: they take partition locks, and must not delay the remote log metadata.
@@ -104,7 +105,7 @@ impl CatalogWriter {
     /// Starts the rounds. Call it once, when the local logs are open.
     pub fn start(self: &Arc<Self>) {
         self.deps.runtime.submit(self.job(|this| this.begin_round(State::default())));
-        let release = self.job(|this| {
+        let relax_hold = self.job(|this| {
             if !this.has_compared.load(Ordering::Acquire) {
                 this.source.hold_retention(&if this.source.has_unsettled_rollback() {
                     RetentionHold::Copied
@@ -113,7 +114,7 @@ impl CatalogWriter {
                 });
             }
         });
-        self.deps.runtime.submit_after(LOCAL_HOLD_MS, release);
+        self.deps.runtime.submit_after(LOCAL_HOLD_MS, relax_hold);
     }
 
     /// Stops the rounds.
@@ -143,7 +144,7 @@ impl CatalogWriter {
         self.read(
             state,
             Object::Topics.name(peer),
-            1,
+            FIRST_ATTEMPT,
             |this, mut state, topics: Option<Topics>| {
                 topics.iter().for_each(|it| state.suspensions.add(it, &*this.source));
                 this.load_peers(state, unread);
@@ -156,12 +157,12 @@ impl CatalogWriter {
         self.read(
             state,
             Object::Topics.name(self.deps.broker),
-            1,
+            FIRST_ATTEMPT,
             |this, state, topics: Option<Topics>| {
                 this.read(
                     state,
                     Object::Offsets.name(this.deps.broker),
-                    1,
+                    FIRST_ATTEMPT,
                     |this, state, offsets| {
                         this.check_identity(state, |this, mut state| {
                             topics.iter().for_each(|it| state.suspensions.add(it, &*this.source));

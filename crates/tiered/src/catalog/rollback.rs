@@ -28,9 +28,17 @@ pub trait MetadataLog: Send + Sync {
 #[derive(Default)]
 pub(super) struct Suspensions {
     by_id: BTreeMap<String, Suspension>,
-    /// The time of the newest catalog with each topic, and whether it is lost or leaves the topic unconfirmed. If
-    /// not, its broker has already compared the older ones, and a shorter retention is an operator's decision.
-    newest: BTreeMap<String, (i64, bool)>,
+    /// The newest catalog that lists each topic.
+    newest: BTreeMap<String, NewestCatalog>,
+}
+
+/// The order of the fields makes the later catalog the greater one.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct NewestCatalog {
+    time_ms: i64,
+    /// Whether the catalog describes lost metadata or leaves the topic unconfirmed. If not, its broker has already
+    /// compared the older catalogs, and a shorter retention is an operator's decision.
+    is_unsettled: bool,
 }
 
 /// A topic as lost metadata defined it.
@@ -54,7 +62,9 @@ impl Suspensions {
         for (id, topic) in stored.topics.iter().filter(|(_, it)| enables_tiering(&it.settings)) {
             let time_ms = stored.unconfirmed_topics.get(id).copied().or(lost_at);
             let newest = self.newest.entry(id.clone()).or_default();
-            *newest = (*newest).max((stored.time_ms, time_ms.is_some()));
+            let catalog =
+                NewestCatalog { time_ms: stored.time_ms, is_unsettled: time_ms.is_some() };
+            *newest = (*newest).max(catalog);
             let Some(time_ms) = time_ms else { continue };
             let suspension = Suspension { topic: topic.clone(), time_ms };
             if self.by_id.get(id).is_none_or(|known| known.time_ms < time_ms)
@@ -65,7 +75,8 @@ impl Suspensions {
         }
     }
 
-    /// Ends the suspensions that the operator has settled. Returns a message for each of the others, and `None` for those.
+    /// Ends the suspensions that the operator has settled. Returns, by topic id, `None` for each ended suspension
+    /// and a message for each remaining one.
     pub(super) fn review(
         &mut self,
         source: &dyn Source,
@@ -74,10 +85,11 @@ impl Suspensions {
         let mut messages = BTreeMap::new();
         let newest = std::mem::take(&mut self.newest);
         self.by_id.retain(|id, suspension| {
-            let is_open = newest.get(id).is_none_or(|(_, is_open)| *is_open);
+            let is_unsettled = newest.get(id).is_none_or(|catalog| catalog.is_unsettled);
             let lost = source.lost_retention(id, suspension);
             let confirmation = now.0.max(suspension.time_ms);
-            let message = if is_open { lost.map(|lost| lost.message(confirmation)) } else { None };
+            let message =
+                if is_unsettled { lost.map(|lost| lost.message(confirmation)) } else { None };
             let stays_suspended = message.is_some();
             messages.insert(id.clone(), message);
             stays_suspended

@@ -32,7 +32,8 @@ impl Outages {
         let (since, previous) = self.0.get(&key)?;
         // A skipped epoch may hide a time without a leader.
         let is_next = current.leader_epoch.0.saturating_sub(previous.leader_epoch.0) <= 1;
-        (is_next && previous.isr.contains(&current.leader)).then_some(*since)
+        let is_elected_from_isr = previous.isr.contains(&current.leader);
+        (is_next && is_elected_from_isr).then_some(*since)
     }
 }
 
@@ -59,11 +60,11 @@ impl RemoteLogManager {
             self.with_repairs(key, |it| it.unloaded_since = None);
             return;
         };
-        let own = self.with_repairs(key, |it| *it.unloaded_since.get_or_insert(now));
-        let since = own.into_iter().chain(self.outages.lock().since(key, state)).min();
+        let own_since = self.with_repairs(key, |it| *it.unloaded_since.get_or_insert(now));
+        let since = own_since.into_iter().chain(self.outages.lock().since(key, state)).min();
         let has_metadata = image.topic(REMOTE_LOG_METADATA_TOPIC).is_some();
         let has_expired = |since: Monotonic| now >= since.plus_millis(HOLD_MS);
-        if since.is_some_and(has_expired) && !own.is_some_and(has_expired) {
+        if since.is_some_and(has_expired) && !own_since.is_some_and(has_expired) {
             tracing::debug!(partition = %partition.name, "the wait for the remote log metadata began under an earlier leader, and has expired");
         }
         if !has_metadata || since.is_some_and(has_expired) {

@@ -184,11 +184,12 @@ impl RemoteLogManager {
         let as_follower = |log: &Log, offsets| {
             if is_copy_requested(log, remote) { select(log, offsets) } else { Ok(None) }
         };
-        let found = partition
+        let selected = partition
             .with_log(Some(leader_epoch), select)
             .or_else(|_| partition.with_replica(as_follower));
-        let Ok(found) = found else { return Ok(None) };
-        let found = found.map_err(|error| format!("{error}; check the log directory"))?;
+        // An unavailable replica has nothing to copy, whereas an unreadable segment is a failure.
+        let Ok(selected) = selected else { return Ok(None) };
+        let found = selected.map_err(|error| format!("{error}; check the log directory"))?;
         let now = self.deps.runtime.now().wall;
         let is_due = |candidate: &Candidate| {
             let age_ms = now.0.saturating_sub(candidate.local.max_timestamp.0);
@@ -456,7 +457,7 @@ impl RemoteLogManager {
         self.end_copy(key, Some(self.backoff(failures)));
     }
 
-    /// Releases the slot, and requests the partition's next copy after `delay`.
+    /// Releases the slot, and requests the partition's next copy after `delay`. With `None`, it requests none.
     fn end_copy(&self, key: PartitionKey, delay: Option<Duration>) {
         let mut copies = self.copies.lock();
         copies.slots.release(key);
@@ -506,6 +507,7 @@ impl RemoteLogManager {
         let backoff =
             ExponentialBackoff::from_millis(initial_ms, max_ms.min(self.task_interval_ms()));
         let delay_ms = backoff.delay(failures.saturating_sub(1)).as_millis() as f64;
+        // A random number from -1 to 1.
         let spread = (self.deps.runtime.random() % 2001) as f64 / 1000.0 - 1.0;
         let jitter = 1.0 + spread * config.get(keys::REMOTE_LOG_MANAGER_TASK_RETRY_JITTER);
         Duration::from_secs_f64((delay_ms * jitter / 1000.0).clamp(0.001, 86_400.0))

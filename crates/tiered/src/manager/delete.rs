@@ -76,6 +76,15 @@ struct Step {
     ahead: Segments,
 }
 
+/// When a partition's remaining segments are deleted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NextStep {
+    /// As soon as a slot is free.
+    Now,
+    /// Only if the next round selects them again.
+    NextRound,
+}
+
 impl PendingDeletion {
     fn take_step(&mut self) -> Step {
         let count = self.segments.len().min(SEGMENTS_PER_STEP);
@@ -159,14 +168,14 @@ impl RemoteLogManager {
         let step = self.deletions.lock().pending.get_mut(&key).map(PendingDeletion::take_step);
         let (Some(Step { reason, segments, ahead }), Some(log)) = (step, self.loaded_log(key))
         else {
-            return self.end_deletion(key, false);
+            return self.end_deletion(key, NextStep::NextRound);
         };
         if let Reason::Disabled(until) = reason
             && (self.deps.runtime.monotonic() >= until
                 || self.evidence.lock().standing(key.topic_id) == Standing::InUse)
         {
             // Tiering may be enabled again, so the leader may rely on the remaining segments.
-            return self.end_deletion(key, false);
+            return self.end_deletion(key, NextStep::NextRound);
         }
         // A copy that has finished since it was selected may be in use, so the next round decides again.
         let current = |old: &Arc<RemoteSegment>| {
@@ -192,7 +201,7 @@ impl RemoteLogManager {
         for segment in segments.extract_if(.., |it| self.is_kept(it)) {
             tracing::info!("keeping the objects of remote {segment} until the deletion delay ends");
         }
-        let Some(first) = segments.first() else { return self.end_deletion(key, true) };
+        let Some(first) = segments.first() else { return self.end_deletion(key, NextStep::Now) };
         self.stats.topic(&first.topic).delete_requests.add(segments.len() as u64);
         self.delete_from_store(segments.clone(), reason.text(), move |this, result| match result {
             Ok(()) => this.finish_deletion(key, segments),
@@ -252,7 +261,7 @@ impl RemoteLogManager {
                 }
                 this.deletions.lock().failed_at = None;
                 this.deps.problems.resolve(ProblemKind::Store, SUBJECT);
-                this.end_deletion(key, true);
+                this.end_deletion(key, NextStep::Now);
             }
             Err(cause) => this.deletion_failed(key, &segments, &cause),
         });
@@ -267,16 +276,16 @@ impl RemoteLogManager {
                 format!("failed to delete remote {first}: {cause}. The deletion is retried")
             });
         }
-        self.end_deletion(key, false);
+        self.end_deletion(key, NextStep::NextRound);
     }
 
-    /// Releases the slot. Unless `continues` is set, the remaining segments wait for the next round.
-    fn end_deletion(&self, key: PartitionKey, continues: bool) {
+    /// Releases the slot.
+    fn end_deletion(&self, key: PartitionKey, next_step: NextStep) {
         let mut deletions = self.deletions.lock();
         deletions.slots.release(key);
         let has_more =
             deletions.pending.get(&key).is_some_and(|pending| !pending.segments.is_empty());
-        if continues && has_more {
+        if next_step == NextStep::Now && has_more {
             deletions.slots.request(key);
         } else {
             deletions.pending.remove(&key);

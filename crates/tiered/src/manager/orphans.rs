@@ -97,6 +97,7 @@ impl RemoteLogManager {
             } else if needs_confirmation(&log, standing) {
                 disabled.push((key, log));
             } else {
+                // The deletion of every released segment has already begun, so none needs a confirmation.
                 self.delete_released(key, &log, standing, Reason::Begun);
             }
         }

@@ -115,6 +115,7 @@ impl Checks {
         };
         match error.kind {
             StoreErrorKind::NotFound => _ = self.found.remove(&id),
+            // Any other error is likely to affect the remaining reads too, so they wait for the next check.
             _ => self.queue.clear(),
         }
         let since = earlier.filter(|it| it.error.kind == error.kind).map_or(now, |it| it.since);

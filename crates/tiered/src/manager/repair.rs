@@ -59,11 +59,9 @@ impl RemoteLogManager {
         }) else {
             return true;
         };
-        if self.rewrite_lost_metadata(
-            key,
-            remote,
-            lineage.log_start.min(remembered.unwrap_or(lineage.log_start)),
-        ) {
+        let retained_start = lineage.log_start.min(remembered.unwrap_or(lineage.log_start));
+        let is_rewriting = self.rewrite_lost_metadata(key, remote, retained_start);
+        if is_rewriting {
             return false;
         }
         let lacks_epochs = remembered.is_some() || lineage.lacks_first_epochs();
@@ -81,7 +79,8 @@ impl RemoteLogManager {
                 return false;
             }
         }
-        !self.resume_empty_leader(key, partition, remote)
+        let must_wait = self.resume_empty_leader(key, partition, remote);
+        !must_wait
     }
 
     pub(super) fn with_repairs<T>(
@@ -170,17 +169,19 @@ impl RemoteLogManager {
         remote: &RemoteLog,
     ) -> bool {
         let epoch = partition.leader_epoch();
-        let led = partition
+        let inspected = partition
             .with_log(Some(epoch), |log, _| log.is_tiered_and_blank().then(|| log.log_end_offset()))
             .ok();
-        let head = led.flatten().and_then(|log_end| head(remote, log_end));
+        let is_online_leader = inspected.is_some();
+        let blank_log_end = inspected.flatten();
+        let head = blank_log_end.and_then(|log_end| head(remote, log_end));
         let Some(head) = head else {
             self.resolve_repair(key);
-            if led.is_some() {
+            if is_online_leader {
                 partition.hold_first_append(false);
             }
             // A crash or an election may have come between an installation and its markers.
-            if led.is_some()
+            if is_online_leader
                 && partition.restore_state().is_some()
                 && let Err(error) = partition.abort_open_transactions(self.deps.runtime.now())
             {
@@ -276,7 +277,7 @@ fn repair_lineage(
     let start = remembered.map_or(lineage.log_start, |start| start.min(lineage.log_start));
     let rebuilt = lineage_repair::rebuild(lineage, remote, start);
     let is_needed = rebuilt.is_some();
-    let has_earlier = remote
+    let has_segments_below_start = remote
         .finished_from(start)
         .next()
         .is_some_and(|it| it.start.max(start) < lineage.log_start);
@@ -299,7 +300,7 @@ fn repair_lineage(
                 );
                 log.replace_lineage(epochs)
             }
-            None if remembered.is_some() && !has_earlier => log.clear_remote_start(),
+            None if remembered.is_some() && !has_segments_below_start => log.clear_remote_start(),
             None if remembered.is_some() => {
                 log.mark_start_unrepairable();
                 Ok(())

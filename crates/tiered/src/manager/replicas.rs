@@ -171,7 +171,8 @@ impl RemoteLogManager {
             // A later takeover can fence only a cluster that has an identity.
             self.identity.establish();
         }
-        if !self.repair(key, &partition, &remote) {
+        let may_proceed = self.repair(key, &partition, &remote);
+        if !may_proceed {
             return self.stop_leading(key, &partition.name);
         }
         self.update_highest_remote(&partition, &remote);
@@ -217,17 +218,19 @@ impl RemoteLogManager {
         let updated = partition.update_log(|log, offsets| {
             let before = log.highest_remote_offset().unwrap_or(Offset::NONE);
             let lineage = Lineage::of(log);
-            let end = remote.first_uncopied_among(&lineage, |it| found.contains_key(&it.id));
-            let highest = last_below(end, &lineage);
+            let found_end = remote.first_uncopied_among(&lineage, |it| found.contains_key(&it.id));
+            let highest = last_below(found_end, &lineage);
             log.set_highest_remote_offset(highest);
             // Local retention reports a segment that cannot be read.
             let expired_end =
                 log.locally_expired_end(offsets.high_watermark, now).unwrap_or(Offset::ZERO);
-            let limit = remote
+            let recently_found_end = remote
                 .first_uncopied_among(&lineage, |it| found.get(&it.id) == Some(&Found::Recently));
             let has_advanced =
-                log.limit_local_retention(limit.min(expired_end)) || highest > before;
-            let verified_end = if limit < expired_end { limit } else { end };
+                log.limit_local_retention(recently_found_end.min(expired_end)) || highest > before;
+            // An expired segment must have been found recently. For the others, any earlier check is enough.
+            let verified_end =
+                if recently_found_end < expired_end { recently_found_end } else { found_end };
             Ok(log.is_tiered().then_some((has_advanced, lineage, verified_end, expired_end)))
         });
         let Ok(Some((has_advanced, lineage, verified_end, expired_end))) = updated else { return };
@@ -273,9 +276,9 @@ impl RemoteLogManager {
             if is_held { Retention::UNLIMITED } else { Retention::of(&partition.topic_settings()) };
         let mut plan = retention::plan(&remote, leader, limits, now.wall);
         let found = self.presence.lock().found(key);
-        let obsolete = plan.obsolete.len();
+        let planned_count = plan.obsolete.len();
         plan.keep_unreplaced(&listed, &leader.lineage, |it| found.contains_key(&it.id));
-        if plan.obsolete.len() < obsolete {
+        if plan.obsolete.len() < planned_count {
             tracing::debug!(partition = %partition.name, "keeping a replaced copy until its replacement is found in the store");
         }
         let status = self.status_of(&partition.name, &remote, leader, &plan, now.monotonic);

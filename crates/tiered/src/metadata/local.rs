@@ -55,6 +55,7 @@ fn consume(
     if offsets.is_young {
         return Err("its new leader has not committed its log; check its in-sync replicas".into());
     }
+    // The consumer takes the log start offset first and the high watermark second. A local replica has both at once.
     if need == Need::Start {
         partition.consumer.on_offset(offsets.log_start, now);
     }

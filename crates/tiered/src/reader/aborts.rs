@@ -83,10 +83,12 @@ impl AbortSearch {
             let later = entries.get(first..).unwrap_or_default();
             for txn in later.iter().take_while(|txn| txn.last_offset <= located.end) {
                 let is_full = self.found.len() >= KEPT_MAX;
+                // This response needs no later marker, so the next search resumes at this one.
                 if is_full && self.stable >= end {
                     self.next = txn.last_offset;
                     return Ok(());
                 }
+                // Only a later response needs this transaction. That response starts the search over.
                 if is_full && txn.first_offset >= end {
                     self.complete_below = self.complete_below.min(txn.first_offset);
                 } else {

@@ -496,6 +496,7 @@ impl Cache {
         if place.is_urgent_continuation() {
             return used <= budget + held_bytes;
         }
+        // A part above the limit would never fit, so a blocked reader gets it whenever the pool is within the limit.
         if cost > limit && urgency <= Urgency::Blocked {
             used <= limit
         } else {

@@ -73,6 +73,7 @@ struct Stream {
     aborts: AbortSearch,
     /// The previous fetch offset. Its entry stays for one more fetch, in case the response is discarded.
     previous: Option<Offset>,
+    /// Whether the consumer has moved on from this fetch offset, so that the stream does not count as active.
     is_superseded: bool,
     /// The offset after the latest response to this fetch offset; -1 if there was none.
     served_until: Offset,

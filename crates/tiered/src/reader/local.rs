@@ -38,6 +38,7 @@ impl LocalLog<'_> {
             Some(Ok(aborted)) => Ok(aborted),
             Some(Err(StorageError::Cold(cold))) => Err(self.load(cold)),
             Some(Err(error)) => Err(self.partition.storage_failed(&error).into()),
+            // The local log no longer reaches back to `offsets.start`.
             None => Err(self.again()),
         }
     }
@@ -73,6 +74,7 @@ impl LocalLog<'_> {
         Stop::Later(self.runtime.monotonic())
     }
 
+    /// Loads a range that the log itself needs into the page cache, in a job.
     fn load(&self, cold: ColdRead) -> Stop {
         self.partition.on_commit(self.waiter);
         if self.partition.begin_cold_read() {
@@ -85,6 +87,7 @@ impl LocalLog<'_> {
         Stop::Pending
     }
 
+    /// Loads the records of `slice` into the page cache, in a job.
     fn fetch(&self, slice: LogSlice) -> Stop {
         let (partition, waiter) = (Arc::clone(self.partition), Arc::clone(self.waiter));
         let job = RemoteJob::new("LoadColdRange", Some(key_of(&partition)), move || {

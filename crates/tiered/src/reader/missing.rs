@@ -69,7 +69,8 @@ impl MissingObjects {
     fn request_check(self: &Arc<Self>, key: PartitionKey) {
         let mut state = self.state.lock();
         state.wanted.insert(key);
-        if !std::mem::replace(&mut state.is_checking, true) {
+        let was_checking = std::mem::replace(&mut state.is_checking, true);
+        if !was_checking {
             drop(state);
             self.runtime.submit_after(CHECK_DELAY_MS, self.job(Self::check_identity));
         }

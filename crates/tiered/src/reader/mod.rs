@@ -280,6 +280,7 @@ impl RemoteReader {
             .with_log_of((read.leader_epoch, read.leader_only), |log, offsets| {
                 (Lineage::of(log), offsets, log.consumer_start())
             })?;
+        // A pending repair may restore these offsets, so the consumer must retry instead of resetting its position.
         if (consumer_start..offsets.log_start).contains(&read.offset) {
             return Err(Stop::Failed(RemoteReadError::NoSegment(read.offset)));
         }
@@ -310,7 +311,8 @@ impl RemoteReader {
         waiter: &Arc<Waiter>,
         search: impl Fn(View<'_>, PartitionKey) -> Result<Option<FoundTimestamp>, Stop>,
     ) -> Result<Poll<Option<FoundTimestamp>>, RemoteReadError> {
-        let lineage = partition.with_log_of((None, false), |log, _| Lineage::of(log))?;
+        let leader_only = false;
+        let lineage = partition.with_log_of((None, leader_only), |log, _| Lineage::of(log))?;
         let key = key_of(partition);
         let log = self.metadata.log(key);
         let view = View { downloads: &self.downloads, log: &log, lineage: &lineage, waiter };

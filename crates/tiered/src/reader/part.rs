@@ -130,6 +130,7 @@ impl Request {
             Target::Block(manifest, extent) => manifest.chunks.stored_range(extent),
             Target::Whole => {
                 let size = u64::from(self.segment.size_bytes);
+                // The zstd frames of incompressible records are slightly larger than the segment.
                 0..size + size / 64 + 1024
             }
         }
@@ -141,6 +142,7 @@ impl Request {
         let (stored, restored) = (end - start, self.extent().len() as u64);
         let bytes = match &self.target {
             Target::Manifest => ENTRY_BYTES,
+            // The downloaded bytes, and the decoded entries, which are up to twice as large.
             Target::Index(..) => 3 * stored,
             Target::Block(manifest, _) if !manifest.chunks.is_compressed() => stored,
             Target::Block(..) | Target::Whole => stored + restored,

@@ -99,8 +99,8 @@ impl Catalog {
             Kind::Topics => {
                 let topics: Topics = serde_json::from_slice(json).map_err(corrupt)?;
                 cluster.written_ms.insert(object.key.clone(), topics.time_ms);
-                let age = |topics: &Topics| (topics.metadata_offset, topics.time_ms);
-                if age(&topics) >= age(&cluster.topics) {
+                let recency = |topics: &Topics| (topics.metadata_offset, topics.time_ms);
+                if recency(&topics) >= recency(&cluster.topics) {
                     cluster.topics = topics;
                 }
             }
@@ -438,8 +438,8 @@ impl ClusterCatalog {
 
 impl<T> Dated<T> {
     fn merge_into(self, known: &mut BTreeMap<i32, Self>, index: i32) {
-        let age = |dated: &Self| (dated.leader_epoch, dated.time_ms);
-        if known.get(&index).is_none_or(|old| age(old) < age(&self)) {
+        let recency = |dated: &Self| (dated.leader_epoch, dated.time_ms);
+        if known.get(&index).is_none_or(|old| recency(old) < recency(&self)) {
             known.insert(index, self);
         }
     }

@@ -106,6 +106,7 @@ impl IndexedSegment {
         let start = contents.segment.start.0;
         // A preallocated index ends with zeros.
         let entries = entries.filter(|entry| is_valid && *entry != 0);
+        // An entry has the relative offset in its high 32 bits, and the file position in the low ones.
         let entries =
             entries.map(|it| (start.saturating_add((it >> 32).cast_signed()), it as u32)).collect();
         Self { contents, entries }
@@ -158,6 +159,7 @@ impl DigestScan<'_> {
             let bounds = bounds.ok_or_else(|| format!("the batch at byte {at} is truncated"))?;
             let continues =
                 bounds.magic < 2 || self.digest.add(&BatchHeader::parse(rest).map_err(invalid)?);
+            // `u32::MAX` is beyond the file, and so ends the scan.
             self.position =
                 if continues { at.saturating_add(bounds.size as u32) } else { u32::MAX };
         }
