@@ -11,6 +11,7 @@ impl Values<'_> {
         let codec =
             Compression::ALL.into_iter().find(|one| self.is("compression.type", one.name()));
         let compression = codec.unwrap_or(Compression::None);
+        // `all` is not a number, and means -1 as the default does.
         let acks = self.number("acks").unwrap_or(-1);
         let mut settings = ProducerSettings::default();
         settings.compression_level = match compression {

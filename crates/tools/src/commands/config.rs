@@ -204,11 +204,12 @@ async fn check_dead_letter_topic(changes: &[AlterConfigOp], cluster: &mut Cluste
         _ => None,
     });
     let Some(name) = name.filter(|name| !name.is_empty()) else { return };
-    match crate::shared::optional::fetch(cluster, async |it| {
+    let checked = crate::shared::optional::fetch(cluster, async |it| {
         it.dead_letter_topic_problem(name).await
     })
-    .await
-    {
+    .await;
+    match checked {
+        // The check succeeded and found no problem.
         Some(None) => {}
         Some(Some(problem)) => warn(&format!(
             "warning: the group will discard its failed records instead of writing them to the topic {name}: {problem}"

@@ -42,6 +42,7 @@ pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mu
         check_known(brokers, &view.layout)?;
     }
     let review = job.review(&view);
+    // A failure to print the plan must neither stop the reassignment nor hide a failed check.
     let shown = show(&review.changes, out).and_then(|()| out.flush());
     if args.execute {
         execute(&job, cluster, out).await?;

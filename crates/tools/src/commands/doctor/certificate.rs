@@ -16,7 +16,7 @@ use crate::shared::findings::Finding;
 use crate::time::{now_millis, show_duration, show_millis};
 
 const RENEW: &str = "renew the certificate before it expires and clients reject it";
-const RENEWED: &str = "clients reject an expired certificate; renew it, or correct this machine's clock if it is \
+const EXPIRED: &str = "clients reject an expired certificate; renew it, or correct this machine's clock if it is \
      wrong";
 const DAY_MS: i64 = 86_400_000;
 /// Most certificate authorities renew a certificate at least this long before it expires.
@@ -39,7 +39,7 @@ fn assess(address: &Address, names: &Names, now: i64, is_overdue: bool) -> Findi
         show_millis(until)
     );
     match until.saturating_sub(now) {
-        ..0 => Finding::failed("certificate", found, RENEWED),
+        ..0 => Finding::failed("certificate", found, EXPIRED),
         left @ 0..SOON_MS if is_overdue => {
             let found = format!("{found}, expires in {}", show_duration(left));
             Finding::warning("certificate", found, RENEW)

@@ -98,13 +98,14 @@ fn check_running(
     } else {
         block_on(network::check(target.clone()))?
     };
+    // The advertised addresses are checked only after a broker has returned its metadata.
     let is_connected = findings.iter().any(|one| one.check == "advertised");
     let assessed = is_connected.then(|| block_on(cluster::check(target))).transpose()?;
     let configured = config.get(keys::OTTLA_ADMIN_LISTENER).trim();
     let is_named = args.admin.is_some() || config.is_set("ottla.admin.listener");
     // Check the default admin address only if a broker is local: the address points at this machine.
-    let local = if is_named || is_local { configured } else { "" };
-    let admin = selection.admin_listener(args.admin.as_deref(), local).ok();
+    let default_admin = if is_named || is_local { configured } else { "" };
+    let admin = selection.admin_listener(args.admin.as_deref(), default_admin).ok();
     if let Some((admin, credentials)) = admin.filter(|(address, _)| !address.is_empty()) {
         findings.extend(node::check(&admin, is_named, credentials));
     }

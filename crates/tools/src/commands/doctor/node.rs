@@ -88,10 +88,10 @@ fn text(value: &Value) -> String {
 
 /// Warns if the node's time (`there`) and the local time (`here`) differ by more than the tolerance.
 fn clock(there: i64, here: i64) -> Option<Finding> {
-    let (ahead, word) =
+    let (apart_ms, word) =
         if there > here { (there - here, "ahead") } else { (here - there, "behind") };
-    (ahead > CLOCKS_APART_MS).then(|| {
-        let found = format!("the node's clock is {} {word}", show_duration(ahead));
+    (apart_ms > CLOCKS_APART_MS).then(|| {
+        let found = format!("the node's clock is {} {word}", show_duration(apart_ms));
         Finding::warning("clock", found, CLOCKS)
     })
 }

@@ -155,7 +155,8 @@ async fn extents(groups: impl Iterator<Item = &Progress>, cluster: &mut Cluster)
     let wanted: BTreeSet<_> = groups.flat_map(|it| &it.positions).map(|it| &it.partition).collect();
     let mut names: Vec<_> = wanted.iter().map(|it| it.topic.clone()).collect();
     names.dedup();
-    let mut topics = optional::fetch(cluster, async |c| c.topic_metadata(&names, false).await)
+    let may_create = false;
+    let mut topics = optional::fetch(cluster, async |c| c.topic_metadata(&names, may_create).await)
         .await
         .unwrap_or_default();
     for topic in &mut topics {
@@ -164,5 +165,6 @@ async fn extents(groups: impl Iterator<Item = &Progress>, cluster: &mut Cluster)
             .partitions
             .retain(|part| wanted.contains(&TopicPartition::new(name, part.partition_index)));
     }
-    cluster.probe_extents(&topics, false, optional::limit(cluster)).await
+    let with_sizes = false;
+    cluster.probe_extents(&topics, with_sizes, optional::limit(cluster)).await
 }

@@ -62,7 +62,7 @@ async fn oldest_age_ms(rows: &[PartitionLag], cluster: &mut Cluster) -> Outcome<
     {
         return Ok(None);
     }
-    // A timestamp may be in the future.
+    // The age is at least 1, even for a timestamp in the future, because 0 means that no record is unfinished.
     let mut age_ms = 1;
     for row in lagging {
         let (Some(end), Some(lag)) = (row.end, row.lag()) else { return Ok(None) };

@@ -85,7 +85,8 @@ fn dump(args: &DumpArgs, out: &mut Out) -> Outcome {
     for (index, (path, len)) in files.iter().enumerate() {
         let gap = if index > 0 { "\n" } else { "" };
         out.note(&format!("{gap}{}  {}", path.display(), show_bytes(*len)))?;
-        if !dump_file(path, args, &mut progress, out)? {
+        let is_intact = dump_file(path, args, &mut progress, out)?;
+        if !is_intact {
             corrupt += 1;
         }
     }
@@ -108,6 +109,7 @@ fn dump_file(
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     match files::suffix(name) {
         "log" => segment::dump(path, decode, args, progress, out),
+        // A metadata snapshot, whose name starts with a 20-digit offset, has batches as a segment does.
         "checkpoint" if name.len() > 20 && name.starts_with('0') => {
             let decode = if decode == Decode::Plain { Decode::Metadata } else { decode };
             segment::dump(path, decode, args, progress, out)

@@ -21,6 +21,14 @@ struct Location<'a> {
     position: u64,
 }
 
+/// The outcome of [`show`] for one entry.
+enum Shown {
+    Printed,
+    Skipped,
+    /// The entry is corrupt, for this reason.
+    Corrupt(String),
+}
+
 /// Prints a segment. Returns false if any part is corrupt.
 pub(super) fn dump(
     path: &Path,
@@ -40,9 +48,9 @@ pub(super) fn dump(
         };
         let size = entry.len() as u64;
         match show(&location, entry, decode, args, out)? {
-            Ok(true) => shown += 1,
-            Ok(false) => {}
-            Err(why) => return report_corrupt(&location, &why, out),
+            Shown::Printed => shown += 1,
+            Shown::Skipped => {}
+            Shown::Corrupt(why) => return report_corrupt(&location, &why, out),
         }
         progress.add(size);
     }
@@ -59,23 +67,23 @@ fn report_corrupt(location: &Location<'_>, why: &str, out: &mut Out) -> Outcome<
     Ok(false)
 }
 
-/// Prints an entry unless it precedes `--from`, and returns whether it did. The inner `Err` means corruption.
+/// Prints an entry, unless it is a batch that precedes `--from`.
 fn show(
     location: &Location<'_>,
     entry: Bytes,
     decode: Decode,
     args: &DumpArgs,
     out: &mut Out,
-) -> Outcome<Result<bool, String>> {
+) -> Outcome<Shown> {
     let Ok(batch) = BatchView::parse(&entry) else {
         return match LegacyMessage::parse(&entry) {
-            Ok(message) => legacy(location, &message, out).map(|()| Ok(true)),
-            Err(error) => Ok(Err(error.to_string())),
+            Ok(message) => legacy(location, &message, out).map(|()| Shown::Printed),
+            Err(error) => Ok(Shown::Corrupt(error.to_string())),
         };
     };
     let header = batch.header();
     if header.last_offset().0 < args.from {
-        return Ok(Ok(false));
+        return Ok(Shown::Skipped);
     }
     let crc = batch.verify_crc();
     if out.format == Format::Table {
@@ -84,25 +92,25 @@ fn show(
         out.item(&batch_value(location, header))?;
     }
     if let Err(error) = crc {
-        return Ok(Err(error.to_string()));
+        return Ok(Shown::Corrupt(error.to_string()));
     }
     if !args.records {
-        return Ok(Ok(true));
+        return Ok(Shown::Printed);
     }
     let iter = match records(&batch, &LIMITS) {
         Ok(iter) => iter,
-        Err(error) => return Ok(Err(error.to_string())),
+        Err(error) => return Ok(Shown::Corrupt(error.to_string())),
     };
     for record in iter {
         let record = match record {
             Ok(record) => record,
-            Err(error) => return Ok(Err(error.to_string())),
+            Err(error) => return Ok(Shown::Corrupt(error.to_string())),
         };
         if record.offset.0 >= args.from {
             show_record(location, header, &record, decode, out)?;
         }
     }
-    Ok(Ok(true))
+    Ok(Shown::Printed)
 }
 
 fn show_record(

@@ -90,7 +90,8 @@ async fn restart(args: &Args, observer: &Observer, is_broker: bool, out: &mut Ou
     command(stop).map_err(|failure| {
         Failure::Failed(format!("{failure}. Check whether node {node} still runs"))
     })?;
-    let doubt = match observer.stop(*wait).await {
+    // The observer only waits. Even if it cannot confirm the stop, start the node, so that it does not stay down.
+    let why_unverified = match observer.stop(*wait).await {
         Stop::Confirmed => None,
         Stop::Unknown(why) => Some(why),
         Stop::StillRunning => {
@@ -105,7 +106,7 @@ async fn restart(args: &Args, observer: &Observer, is_broker: bool, out: &mut Ou
     wait_until_back(args, observer, is_broker).await.map_err(|failure| {
         with_rollback(format!("node {node} is not back after `{start}`: {failure}. See its log"))
     })?;
-    doubt.map_or(Ok(()), |why| {
+    why_unverified.map_or(Ok(()), |why| {
         Err(Failure::Failed(format!(
             "node {node} runs, but its stop could not be verified ({why}); check which software it runs \
              before you continue"

@@ -130,6 +130,7 @@ async fn join(
             )));
         }
         let quorum = Quorum::observe(cluster, node).await?;
+        // A node that is not a controller has no voter to replace.
         let step = directory.map_or(Ok(Step::Done), |id| next_step(&quorum, node, id));
         let changed = match (step.map_err(Failure::Failed)?, directory) {
             (Step::Remove(stale), _) => remove_voter(cluster, stale).await.map(|()| {
