@@ -146,6 +146,7 @@ impl PrivateField for MirrorLogStart {
     }
 
     fn decode(data: &[u8]) -> Option<Self> {
+        // A later release cannot append to this field: a broker rejects any size but 8 bytes with INVALID_REQUEST.
         Some(Self(Offset(i64::from_be_bytes(data.try_into().ok()?))))
     }
 }
