@@ -1,7 +1,6 @@
 //! `ottla mirror status`: the state and lag of each partition, from its checkpoint and the logs' ends.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 use ottla_client::failure::Outcome;
 use ottla_client::time::show_millis;
@@ -70,6 +69,19 @@ struct SourceLogs {
     high_watermarks: Found<i64>,
 }
 
+/// The result of looking up a partition's ends at the source.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LiveEnds {
+    /// The command runs without the source.
+    NotRequested,
+    /// A lookup has failed, or the source no longer has the mirrored topic.
+    Unknown,
+    Found {
+        last_stable: i64,
+        high_watermark: i64,
+    },
+}
+
 /// Reads the status. Without the source, its ends are those that the mirror last saw.
 pub async fn status(
     destination: &mut Cluster,
@@ -94,18 +106,24 @@ pub async fn status(
     let mut are_records_current = true;
     let mut reporters = BTreeSet::new();
     for ((name, topic), layout) in inventory.topics.iter().zip(inventory.layout.topics.values()) {
-        let found = live.as_ref().map(|source| topic.origin.find(&source.layout, name));
-        let source_partitions = found.iter().flatten().next().map_or(0, |it| it.partition_count());
+        let mut source_partitions = 0;
+        let mut mismatch = None;
+        if let Some(source) = &live {
+            match topic.origin.find(&source.layout, name) {
+                Ok(source_topic) => source_partitions = source_topic.partition_count(),
+                Err(stop) => mismatch = Some(stop),
+            }
+        }
         let is_excluded = store.is_excluded(topic.id);
         for index in 0..layout.partition_count().max(source_partitions) {
             let name = TopicPartition::new(name, index);
             let mut checkpoint =
                 store.checkpoints.get(&(topic.id, index)).cloned().unwrap_or_default();
             checkpoint.is_excluded = is_excluded;
-            let mut live_end = live.as_ref().map(|source| source.unstable_offsets(&name));
-            if let Some(Err(stop)) = &found {
+            let mut live_ends = live.as_ref().map_or(LiveEnds::NotRequested, |it| it.ends(&name));
+            if let Some(stop) = &mismatch {
                 checkpoint.mismatch = Some(stop.clone());
-                live_end = Some(None);
+                live_ends = LiveEnds::Unknown;
             }
             let position = match &topic.phase {
                 Phase::Promoted(promotion) => {
@@ -123,7 +141,7 @@ pub async fn status(
                 is_overdue |= are_group_offsets_overdue(&checkpoint);
             }
             let status =
-                PartitionStatus::new(name, &topic.phase, &checkpoint, position, live_end, now_ms);
+                PartitionStatus::new(name, &topic.phase, &checkpoint, position, live_ends, now_ms);
             are_records_current &= status.has_current_records(&checkpoint, now_ms);
             partitions.push(status);
         }
@@ -150,9 +168,10 @@ impl SourceLogs {
         Self { layout, last_stable, high_watermarks }
     }
 
-    /// Returns the offsets from the last stable offset to the high watermark; `None` if a lookup has failed.
-    fn unstable_offsets(&self, name: &TopicPartition) -> Option<Range<i64>> {
-        Some(self.last_stable.get(name).ok()?..self.high_watermarks.get(name).ok()?)
+    fn ends(&self, name: &TopicPartition) -> LiveEnds {
+        let Ok(last_stable) = self.last_stable.get(name) else { return LiveEnds::Unknown };
+        let Ok(high_watermark) = self.high_watermarks.get(name) else { return LiveEnds::Unknown };
+        LiveEnds::Found { last_stable, high_watermark }
     }
 }
 
@@ -176,26 +195,30 @@ async fn add_source(
 }
 
 impl PartitionStatus {
-    /// `live_end` is the result of a lookup at the source, if there was one: from its last stable offset to its high
-    /// watermark.
     fn new(
         name: TopicPartition,
         phase: &Phase,
         checkpoint: &Checkpoint,
         position: Option<i64>,
-        live_end: Option<Option<Range<i64>>>,
+        live_ends: LiveEnds,
         now_ms: i64,
     ) -> Self {
         let (state, mut message) = explain(&name, phase, checkpoint, now_ms);
         let is_promoted = state == State::Promoted;
-        let has_lookup_failed = position.is_none() || live_end == Some(None);
+        let has_lookup_failed = position.is_none() || live_ends == LiveEnds::Unknown;
         if message.is_none() && !is_promoted && has_lookup_failed {
             message = Some("the lag is unknown, because a leader is unavailable".to_owned());
         }
         let reported = checkpoint.source_end.zip(checkpoint.high_watermark());
         let copied = position.unwrap_or(0);
-        let ends =
-            live_end.unwrap_or(reported.map(|(stable, end)| stable.max(copied)..end.max(copied)));
+        // The range runs from the source's last stable offset to its high watermark.
+        let ends = match live_ends {
+            LiveEnds::NotRequested => {
+                reported.map(|(stable, end)| stable.max(copied)..end.max(copied))
+            }
+            LiveEnds::Unknown => None,
+            LiveEnds::Found { last_stable, high_watermark } => Some(last_stable..high_watermark),
+        };
         let lag_records =
             position.and_then(|position| checkpoint.lag(position, ends.as_ref().map(|it| it.end)));
         let is_left_behind = is_promoted && lag_records > Some(0);

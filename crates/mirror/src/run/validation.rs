@@ -3,7 +3,8 @@
 //! A source that returns from a snapshot has older retention settings, and may apply them at once. Any partition of a
 //! topic can be the one that shows the restore. Leader epochs do not show it, because a restored source uses them
 //! again. So a lower retention or a higher log start offset applies only once every partition of its topic has been
-//! validated by a fetch that was sent after the value was read.
+//! validated by a fetch that was sent after the retention was read, or no earlier than the fetch that returned the
+//! offset.
 
 use super::shared::{Shared, Topic};
 
@@ -35,6 +36,7 @@ impl Validation {
                 return Self::default();
             }
             match cause {
+                // `None` is less than any time, so one partition that was never validated makes `at_ms` `None`.
                 None => validation.at_ms = validation.at_ms.min(validated_ms),
                 Some(cause) if cause.is_gap() => validation.has_gap = true,
                 Some(_) => return Self::default(),
@@ -43,12 +45,14 @@ impl Validation {
         validation
     }
 
-    /// Whether a log start offset may be copied that a fetch from `fetched_ms` has returned.
+    /// Whether a log start offset may be copied that a fetch sent at `fetched_ms` has returned. An equal time
+    /// suffices, because that fetch itself validates its partitions.
     pub(super) fn allows_log_start(self, fetched_ms: i64) -> bool {
         self.at_ms >= Some(fetched_ms)
     }
 
-    /// Whether settings that retain less may be copied, which were read by `read_ms`.
+    /// Whether settings that retain less may be copied, which were read by `read_ms`. An equal time does not suffice,
+    /// because a fetch in the same millisecond may have preceded the read.
     pub(super) fn allows_settings(self, read_ms: i64) -> bool {
         !self.has_gap && self.at_ms > Some(read_ms)
     }
