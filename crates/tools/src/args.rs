@@ -249,7 +249,8 @@ impl StartArgs {
         } else {
             secure::prepare(&dir, self.port, &mut io::stdout())?
         };
-        // Command-line overrides take precedence over the directory's settings.
+        // Command-line overrides take precedence over the directory's settings. Those already have the port, which as
+        // an override would replace their listeners with a PLAINTEXT one.
         Ok(Options { overrides: Self { port: None, ..self }.options().overrides, ..made })
     }
 

@@ -45,7 +45,7 @@ impl Reader {
             ("key.separator", unescape(get("key.separator", "\t"))),
         ];
         let null_marker = pairs.get("null.marker").map(str::to_owned);
-        if let Some((one, other)) = equal(&separators, null_marker.as_ref()) {
+        if let Some((one, other)) = equal_settings(&separators, null_marker.as_deref()) {
             return Err(failed(format!("{one} and {other} may not be equal")));
         }
         let [headers_delimiter, headers_separator, headers_key_separator, key_separator] =
@@ -146,20 +146,21 @@ impl Reader {
 
 /// Returns the names of two settings with the same value, which would make a line ambiguous. The last
 /// separator, the key's, may equal a header separator but not the null marker.
-fn equal<'a>(
-    separators: &'a [(&'a str, String); 4],
-    null_marker: Option<&'a String>,
+fn equal_settings<'a>(
+    separators: &[(&'a str, String); 4],
+    null_marker: Option<&str>,
 ) -> Option<(&'a str, &'a str)> {
     let [of_headers @ .., _] = separators;
-    let marker = null_marker.map(|marker| ("null.marker", marker));
-    let with_marker = marker
-        .into_iter()
-        .flat_map(|marker| separators.iter().map(move |(name, text)| (marker, (*name, text))));
-    let pairs = of_headers.iter().enumerate().flat_map(|(at, (name, text))| {
-        of_headers.iter().skip(at + 1).map(move |(other, its)| ((*name, text), (*other, its)))
-    });
-    let mut same = pairs.chain(with_marker).filter(|((_, text), (_, other))| text == other);
-    same.next().map(|((one, _), (other, _))| (one, other))
+    for (at, (name, text)) in of_headers.iter().enumerate() {
+        for (other_name, other_text) in of_headers.iter().skip(at + 1) {
+            if text == other_text {
+                return Some((*name, *other_name));
+            }
+        }
+    }
+    let marker = null_marker?;
+    let (name, _) = separators.iter().find(|(_, text)| text == marker)?;
+    Some(("null.marker", *name))
 }
 
 /// Converts the two characters `\t` to a tab. Users expect this, although the shell and Kafka's tool do not.

@@ -155,8 +155,10 @@ async fn consume(
     let done = until_signal(&mut work).await;
     if matches!(done, Err(Failure::Signal(_))) {
         should_stop.set(true);
-        let closing = async { tokio::time::timeout(CLOSE_TIMEOUT, work).await.unwrap_or(Ok(())) };
-        until_signal(closing).await?;
+        // A failure of the last poll, or a second signal, takes the place of the first signal as the result.
+        let remaining_work =
+            async { tokio::time::timeout(CLOSE_TIMEOUT, work).await.unwrap_or(Ok(())) };
+        until_signal(remaining_work).await?;
     }
     done
 }

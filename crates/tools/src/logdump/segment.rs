@@ -27,7 +27,8 @@ impl Entries {
 }
 
 impl Iterator for Entries {
-    /// An entry's position and bytes. An error means corruption and ends the iteration.
+    /// An entry's position and bytes. An error means an invalid or truncated entry, preallocated zeros or a failed
+    /// read. The caller must stop at it: the iterator would continue in the middle of the entry.
     type Item = Result<(u64, Bytes), String>;
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -74,10 +74,11 @@ impl Job {
         let mut review = Review::default();
         let layout = &view.layout;
         let plan = match self.goal {
-            Goal::Balance => ottla_planner::plan(&review.without_stuck(layout), &self.goal),
-            Goal::ReplicationFactor { count, .. } if !self.may_decrease => {
-                ottla_planner::plan(&self.without_larger(layout, count, &mut review), &self.goal)
-            }
+            Goal::Balance => ottla_planner::plan(&review.with_stuck_frozen(layout), &self.goal),
+            Goal::ReplicationFactor { count, .. } if !self.may_decrease => ottla_planner::plan(
+                &self.with_larger_frozen(layout, count, &mut review),
+                &self.goal,
+            ),
             _ => ottla_planner::plan(layout, &self.goal),
         };
         for blocked in plan.blocked {
@@ -147,13 +148,13 @@ impl Job {
 
     /// Returns a layout in which the planner leaves alone the partitions with more than `count` replicas, and
     /// warns of them.
-    fn without_larger(&self, layout: &Layout, count: usize, review: &mut Review) -> Layout {
+    fn with_larger_frozen(&self, layout: &Layout, count: usize, review: &mut Review) -> Layout {
         let mut movable = layout.clone();
         let mut larger = Vec::new();
         for partition in &mut movable.partitions {
             let name = TopicPartition::new(&*partition.topic, partition.index);
             if partition.replicas.len() > count && self.concerns(&name, &partition.replicas) {
-                partition.is_reassigning = true;
+                freeze(partition);
                 larger.push(name);
             }
         }
@@ -255,13 +256,13 @@ impl Review {
 
     /// Returns a layout in which the planner leaves alone the partitions whose moves would wait for a dead
     /// broker, and warns of them.
-    fn without_stuck(&mut self, layout: &Layout) -> Layout {
+    fn with_stuck_frozen(&mut self, layout: &Layout) -> Layout {
         let mut movable = layout.clone();
         let mut stuck = Vec::new();
         for partition in &mut movable.partitions {
             let up = partition.replicas.iter().filter(|id| layout.state(**id) != BrokerState::Down);
             if up.count() < partition.min_isr.min(partition.replicas.len()) {
-                partition.is_reassigning = true;
+                freeze(partition);
                 stuck.push(TopicPartition::new(&*partition.topic, partition.index));
             }
         }
@@ -350,6 +351,12 @@ impl Reason {
             Self::Planner(obstacle) => format!("{obstacle}; add, start or uncordon a broker"),
         }
     }
+}
+
+/// Makes the planner leave a partition unchanged, as it does with one that is being reassigned. A review does not
+/// count such a partition as blocked.
+const fn freeze(partition: &mut Partition) {
+    partition.is_reassigning = true;
 }
 
 /// Names a few partitions, and counts more of them by topic.

@@ -54,10 +54,11 @@ fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
     let assessment = snapshot.assess();
     let impacts = stop_impact(cluster);
     let brokers = cluster.broker_count();
-    // The released list has a line for each partition instead of the findings that sum them up.
-    let is_listed =
+    // The JSON field `problems` keeps its released format: it has a line for each unhealthy partition instead of the
+    // findings that sum them up.
+    let is_in_problems =
         |finding: &&Finding| finding.severity > Severity::Warning && finding.partition_count == 0;
-    let summaries = assessment.findings.iter().filter(is_listed).map(Finding::summary);
+    let summaries = assessment.findings.iter().filter(is_in_problems).map(Finding::summary);
     let partition_lines = faults(cluster)
         .filter(|(part, _)| !part.is_only_moving())
         .map(|(part, state)| line(part, state));

@@ -113,8 +113,11 @@ impl<'a> Plan<'a> {
             }
         }
         if let Some(first) = reprinted.first() {
-            self.warnings.push(format!("the destination stores {} version(s) with different formatting, and therefore \
-                with different GUIDs, such as {first}", reprinted.len()));
+            self.warnings.push(format!(
+                "the destination stores {} version(s) with different formatting, and therefore \
+                with different GUIDs, such as {first}",
+                reprinted.len()
+            ));
         }
         contested
     }
@@ -125,30 +128,32 @@ impl<'a> Plan<'a> {
         destination: &Inventory,
         contested: &BTreeSet<&str>,
     ) {
-        let mut blocked = BTreeSet::new();
+        // The versions that no new version may reference: those with a conflict, and those that depend on one or on
+        // a version that the source lacks. The destination could have another schema in the place of such a reference.
+        let mut unsafe_to_reference = BTreeSet::new();
         let mut registrations = Vec::new();
         for (slot, version) in dependency_order(source) {
             // A further version would become the latest of another history, without a compatibility check.
             if contested.contains(&*slot.subject) {
-                blocked.insert(slot);
+                unsafe_to_reference.insert(slot);
                 continue;
             }
             let existing = destination.versions.get(slot);
-            // The destination could have another schema in the place of such a reference.
-            let unusable = version
-                .references(slot.context())
-                .into_iter()
-                .find(|target| blocked.contains(target) || !source.versions.contains_key(target));
-            let is_current = existing.is_some_and(|other| other.is_deleted == version.is_deleted);
+            let unsafe_reference = version.references(slot.context()).into_iter().find(|target| {
+                unsafe_to_reference.contains(target) || !source.versions.contains_key(target)
+            });
+            let needs_soft_delete =
+                existing.is_some_and(|other| !other.is_deleted) && version.is_deleted;
+            let needs_write = existing.is_none() || needs_soft_delete;
             let is_deleted_only_at_destination =
                 existing.is_some_and(|other| other.is_deleted) && !version.is_deleted;
             let conflict = if is_deleted_only_at_destination {
                 Some("is soft-deleted only at the destination".to_owned())
             } else if existing.is_none()
-                && let Some(target) = &unusable
+                && let Some(target) = &unsafe_reference
             {
                 Some(format!("references {target}, which is missing or has a conflict"))
-            } else if !is_current && destination.is_alias(&slot.subject) {
+            } else if needs_write && destination.is_alias(&slot.subject) {
                 Some(
                     "cannot be written while the subject is an alias at the destination".to_owned(),
                 )
@@ -157,7 +162,7 @@ impl<'a> Plan<'a> {
             };
             if let Some(conflict) = conflict {
                 self.conflicts.push(format!("{slot} (id {}) {conflict}", version.id));
-                blocked.insert(slot);
+                unsafe_to_reference.insert(slot);
                 continue;
             }
             if existing.is_none() {
@@ -165,10 +170,10 @@ impl<'a> Plan<'a> {
                 continue;
             }
             self.present += 1;
-            if unusable.is_some() {
-                blocked.insert(slot);
+            if unsafe_reference.is_some() {
+                unsafe_to_reference.insert(slot);
             }
-            if !is_current {
+            if needs_soft_delete {
                 self.steps.push(Step::SoftDelete(slot));
             }
         }
