@@ -36,7 +36,7 @@ enum Verdict {
     Uncommitted,
     Unassigned,
     Stuck(i64),
-    /// The offset has not changed, but the next record was not examined.
+    /// The partition has a member and its offset has not changed for a minute, but the next record was not examined.
     Unchanged,
     TooSlow,
     CatchingUp,
@@ -98,7 +98,8 @@ impl<'a> Diagnosis<'a> {
         if has_no_due_record || has_old_records == Some(false) {
             return Verdict::Current;
         }
-        if partition.is_unchanged() {
+        let has_member_without_progress = partition.is_unchanged();
+        if has_member_without_progress {
             return Verdict::Unchanged;
         }
         if has_old_records.is_none() {
@@ -135,7 +136,7 @@ impl<'a> Diagnosis<'a> {
                 record: Some(RecordPosition { partition, offset }),
             });
         }
-        causes.extend(about("member", &others, |names| {
+        causes.extend(summary_with_record("member", &others, |names| {
             format!("the committed offset has not changed for a minute in {names}")
         }));
         causes
@@ -195,7 +196,7 @@ impl<'a> Diagnosis<'a> {
     fn uncommitted(&self) -> Option<LagCause> {
         let partitions = self.with(&[Verdict::Uncommitted]);
         let member = partitions.first()?.row.member.as_ref()?;
-        about("uncommitted", &partitions, |names| {
+        summary_with_record("uncommitted", &partitions, |names| {
             format!(
                 "the group has no committed offset in {names}, so the lag counts from the log start: {} is \
                  stuck before its first commit, does not commit, or started at the log end",
@@ -229,7 +230,8 @@ impl<'a> Diagnosis<'a> {
             return None;
         }
         let all: Partitions<'_> = self.lagging.iter().collect();
-        let mut found = about("nobody", &all, |_| "the group has no active members".to_owned())?;
+        let mut found =
+            summary_with_record("nobody", &all, |_| "the group has no active members".to_owned())?;
         // On a broker that reports no deliveries, a share group's start offset trails its acknowledgements.
         if self.group.kind == "share" && all.iter().any(|partition| partition.deliveries.is_none())
         {
@@ -326,6 +328,7 @@ fn judge_pace(partition: &Lagging<'_>) -> Verdict {
     let Some(commits) = partition.commits.filter(|commits| commits.rate > 0.0) else {
         return Verdict::Unknown;
     };
+    // The lag counts from the last commit, so the time since then is deducted: the consumer may have kept its rate.
     let backlog_seconds = lag(partition) as f64 / commits.rate - commits.age_ms as f64 / 1000.0;
     if backlog_seconds < BACKLOG_SECONDS_MIN {
         return Verdict::Current;
@@ -408,7 +411,7 @@ fn summary(
 }
 
 /// Like [`summary`], with the next record of the partition with the highest lag.
-fn about(
+fn summary_with_record(
     name: &'static str,
     partitions: &[&Lagging<'_>],
     message: impl FnOnce(String) -> String,
