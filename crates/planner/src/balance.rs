@@ -15,6 +15,10 @@ const STOP_DIVISOR: u64 = 20;
 /// sampling cuts planning from hours to seconds.
 const CANDIDATES_MAX: usize = 200;
 
+/// A move evens out a topic's replica counts only if the source has at least this many more than the destination.
+/// All such moves rank alike, so that the load decides among them.
+const UNEVEN_SURPLUS: usize = 2;
+
 /// Plans at most `moves_max` moves, all to `receivers`.
 pub(crate) fn plan(draft: &mut Draft<'_>, receivers: &BTreeSet<i32>, moves_max: usize) {
     let receivers = draft.available(receivers);
@@ -146,7 +150,7 @@ impl<'a> Balancer<'a> {
                 draft.topic_replicas(from, item).checked_sub(draft.topic_replicas(to, item));
             // Moving half of the gap would leave none.
             let gap_left = gap.abs_diff(item.weight.saturating_mul(2));
-            (Reverse(surplus.unwrap_or(0).min(2)), gap_left, Reverse(surplus))
+            (Reverse(surplus.unwrap_or(0).min(UNEVEN_SURPLUS)), gap_left, Reverse(surplus))
         };
         eligible.take(CANDIDATES_MAX).min_by_key(|(_, item)| rank(**item)).map(|(at, _)| at)
     }
