@@ -69,10 +69,11 @@ impl GroupCoordinatorShard {
         let from = self.deleted_topics_from.take();
         let mut bytes_left = BATCH_BYTES_MAX.min(self.config.message_bytes_max);
         let mut offsets_left = SCANNED_MAX;
-        let mut last = None;
+        // The key at which another call would start: the first unchecked one, or the last one of a complete scan.
+        let mut resume_at = None;
         let mut is_done = true;
         for (key, committed) in self.offsets.committed_from(from.as_ref()) {
-            last = Some(key);
+            resume_at = Some(key);
             if offsets_left == 0 || bytes_left == 0 {
                 is_done = false;
                 break;
@@ -87,6 +88,7 @@ impl GroupCoordinatorShard {
                 out.records.push(tombstone);
             }
         }
+        // The pending offsets need no resume key. A tombstone removes them, so the next call finds only the rest.
         let pending = if is_done { self.offsets.pending() } else { BTreeSet::new() };
         for key in pending.into_iter().filter(|key| self.has_only_deleted_offsets(key)) {
             if bytes_left == 0 {
@@ -98,7 +100,7 @@ impl GroupCoordinatorShard {
             out.records.push(tombstone);
         }
         if !is_done {
-            self.deleted_topics_from = last.map(OffsetKey::from);
+            self.deleted_topics_from = resume_at.map(OffsetKey::from);
             self.timers.set(Timer::DeletedTopics, now.monotonic.plus_millis(PAUSE_MS));
         }
         if !out.records.is_empty() {

@@ -67,9 +67,10 @@ impl TransactionCoordinatorShard {
     /// `abort_interval_ms`, to match Kafka's periodic check.
     pub(super) fn schedule_timeout(&mut self, id: &ByteString, timeout_ms: i64, now: Now) {
         let due = now.monotonic.plus_millis(timeout_ms);
-        let interval = u64::try_from(self.config.abort_interval_ms).unwrap_or(1).max(1);
-        let round = Monotonic(due.0.div_ceil(interval.saturating_mul(1000)));
-        let at = Monotonic(round.0.saturating_mul(interval).saturating_mul(1000));
+        let interval_ms = u64::try_from(self.config.abort_interval_ms).unwrap_or(1).max(1);
+        // `Monotonic` counts microseconds.
+        let interval_us = interval_ms.saturating_mul(1000);
+        let at = Monotonic(due.0.div_ceil(interval_us).saturating_mul(interval_us));
         self.timers.set(Timer::Timeout(id.clone()), at);
     }
 
