@@ -19,6 +19,9 @@ const AP_REP: i32 = 15;
 /// The checksum type whose value holds the GSS-API channel bindings and flags (RFC 4121, section
 /// 4.1.1).
 pub(super) const GSS_CHECKSUM: i32 = 0x8003;
+/// The position of the flags' lowest byte in that value, after a 4-byte length and 16 bytes of
+/// channel bindings.
+const GSS_FLAGS_AT: usize = 20;
 const MUTUAL: u8 = 2;
 pub(super) const USAGE_TICKET: u32 = 2;
 pub(super) const USAGE_AUTHENTICATOR: u32 = 11;
@@ -109,8 +112,7 @@ impl Service {
             return rejected(format!("the authenticator of {principal} is a replay"));
         }
         let gss_checksum = authenticator.cksum.filter(|sum| sum.r#type == GSS_CHECKSUM);
-        let flags =
-            gss_checksum.as_ref().and_then(|gss_checksum| gss_checksum.checksum.get(20)).copied();
+        let flags = gss_checksum.as_ref().and_then(|sum| sum.checksum.get(GSS_FLAGS_AT)).copied();
         let flags =
             flags.ok_or(KerberosError::Malformed("the authenticator has no GSS-API flags"))?;
         let Some(user) = self.names.user(&principal, &self.default_realm) else {
