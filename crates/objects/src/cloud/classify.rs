@@ -75,7 +75,8 @@ fn from_text(text: &str, cause: String, is_not_found: bool) -> Failure {
     Failure::unavailable(cause)
 }
 
-/// `is_not_found` says that the request was for an object, and not for a batch of them.
+/// `is_not_found` says that `object_store` has returned its `NotFound` error. Only then can a 404 mean a missing
+/// object; a 404 for a batch of objects does not.
 pub(super) fn from_response(status: u16, body: &str, is_not_found: bool) -> Failure {
     let code = element(body, "Code");
     let kind = match (status, code.unwrap_or_default()) {
