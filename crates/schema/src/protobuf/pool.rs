@@ -23,6 +23,9 @@ use crate::budget::{Budget, Error, Result, reject};
 const MARK: char = '#';
 /// The estimated memory of a descriptor beyond that of its syntax tree, without its name.
 const DESCRIPTOR_BYTES: usize = 128;
+/// The number of the library's comparisons that count as one byte of the memory budget. The library does not check the
+/// time limit, so that budget bounds its time too.
+const COMPARISONS_PER_BYTE: usize = 8;
 /// The `google.protobuf` types that the library converts to and from its own, by their name alone.
 const TRANSCODED: [&str; 7] =
     ["Any", "Duration", "FieldMask", "ListValue", "Struct", "Timestamp", "Value"];
@@ -73,17 +76,19 @@ impl Pool {
             is_proto3: false,
             budget,
         };
-        let own = || {
+        // The schema's own file has the index 0, and its imports follow.
+        let schema_files = || {
             [&schema.file]
                 .into_iter()
                 .chain(schema.imports.iter().map(|(_, file)| file))
                 .enumerate()
         };
-        own()
+        schema_files()
             .try_for_each(|(index, file)| builder.declare(index, &file.scope(), &[], &file.body))?;
         builder.remove_misplaced_extensions()?;
-        let mut files =
-            own().map(|(index, file)| builder.file(index, file)).collect::<Result<Vec<_>>>()?;
+        let mut files = schema_files()
+            .map(|(index, file)| builder.file(index, file))
+            .collect::<Result<Vec<_>>>()?;
         files.extend(builder.built_in_files(&files));
         let descriptors =
             DescriptorPool::from_file_descriptor_set(FileDescriptorSet { file: files })
@@ -94,9 +99,9 @@ impl Pool {
 }
 
 /// Rejects another definition of a [`TRANSCODED`] type. The conversion would decode bytes that no budget has measured.
-fn check_transcoded(own: &DescriptorPool, built_in: &DescriptorPool) -> Result<()> {
+fn check_transcoded(descriptors: &DescriptorPool, built_in: &DescriptorPool) -> Result<()> {
     for name in TRANSCODED.map(|name| format!("google.protobuf.{name}")) {
-        let Some(found) = own.get_message_by_name(&name) else { continue };
+        let Some(found) = descriptors.get_message_by_name(&name) else { continue };
         if !built_in.get_message_by_name(&name).is_some_and(|it| has_layout(&found, &it)) {
             reject!("the schema defines {name} with other fields than the standard ones");
         }
@@ -179,9 +184,8 @@ impl<'a> Builder<'a> {
                 (Some((_, Definition::Message(message))), _) => {
                     message.members().for_each(|(_, field)| _ = numbers.remove(&field.number));
                     // The library compares each field and extension with each extension range.
-                    self.budget.allocate(
-                        (message.members().count() + numbers.len()) * numbers.len() / 8,
-                    )?;
+                    let comparisons = (message.members().count() + numbers.len()) * numbers.len();
+                    self.budget.allocate(comparisons / COMPARISONS_PER_BYTE)?;
                 }
                 (None, Some(message)) => numbers.retain(|number, _| {
                     message.extension_ranges().any(|range| range.contains(&(*number as u32)))
@@ -232,9 +236,10 @@ impl<'a> Builder<'a> {
         })
     }
 
-    /// The built-in files that `own` needs, without the types that it defines itself.
-    fn built_in_files(&self, own: &[FileDescriptorProto]) -> Vec<FileDescriptorProto> {
-        let mut pending: Vec<_> = own.iter().flat_map(|file| file.dependency.clone()).collect();
+    /// The built-in files that `schema_files` need, without the types that the schema defines itself.
+    fn built_in_files(&self, schema_files: &[FileDescriptorProto]) -> Vec<FileDescriptorProto> {
+        let mut pending: Vec<_> =
+            schema_files.iter().flat_map(|file| file.dependency.clone()).collect();
         let mut files = BTreeMap::new();
         let mut replacements = BTreeSet::new();
         while let Some(path) = pending.pop() {
@@ -244,9 +249,10 @@ impl<'a> Builder<'a> {
             }
             let mut file = found.file_descriptor_proto().clone();
             let mut is_needed = |name: &str| {
-                let own = self.definitions.get(&format!(".{}.{name}", found.package_name()));
-                replacements.extend(own.map(|(index, _)| file_name(*index)));
-                own.is_none()
+                let redefinition =
+                    self.definitions.get(&format!(".{}.{name}", found.package_name()));
+                replacements.extend(redefinition.map(|(index, _)| file_name(*index)));
+                redefinition.is_none()
             };
             file.message_type.retain(|message| is_needed(message.name()));
             file.enum_type.retain(|enumeration| is_needed(enumeration.name()));
@@ -293,7 +299,8 @@ impl<'a> Builder<'a> {
         Ok(built)
     }
 
-    /// Wraps the enum in a message of its name, because its constants would share a scope with its siblings.
+    /// Wraps the enum in a message of its name, because its constants would share a scope with its siblings. An enum
+    /// that replaces a built-in one stays unwrapped, because the built-in files refer to it by its name.
     fn add_enum(&self, scope: &str, enumeration: &Enum, parent: &mut DescriptorProto) {
         let constant = |name, number| EnumValueDescriptorProto {
             name: Some(name),

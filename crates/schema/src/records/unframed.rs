@@ -76,7 +76,11 @@ impl UnframedDecoder {
             Kind::Json => json::read(data),
             Kind::Avro(_) | Kind::Protobuf(_) if data.len() > DATA_BYTES_MAX => Err(too_large()),
             Kind::Avro(schema) => {
-                schema.read(data, true, is_late).map_err(|why| with_avro_format(why, data))
+                // A union with several branches besides null is printed as `{"branch": value}`.
+                let names_branches = true;
+                schema
+                    .read(data, names_branches, is_late)
+                    .map_err(|why| with_avro_format(why, data))
             }
             Kind::Protobuf(message) => {
                 protobuf_json::read(message.clone(), without_length(message, data), is_late)
