@@ -29,15 +29,17 @@ impl ChunkIndex {
         if chunk_bytes == 0 {
             return Err("the chunk size is 0".to_owned());
         }
-        let mut index = Self { chunk_bytes, file_bytes, frame_ends: frame_sizes };
-        let Some(frames) = &mut index.frame_ends else { return Ok(index) };
+        let Some(mut frames) = frame_sizes else {
+            return Ok(Self { chunk_bytes, file_bytes, frame_ends: None });
+        };
         let count = file_bytes.div_ceil(chunk_bytes) as usize;
         if frames.len() != count {
             return Err(format!("the index lists {} chunks, expected {count}", frames.len()));
         }
         let size_max = frame_bytes_max(chunk_bytes.min(file_bytes));
         let mut end = 0_u32;
-        for frame in frames {
+        // Each frame's end replaces its size, which saves an allocation.
+        for frame in &mut frames {
             let size = *frame;
             let is_size_valid = size > 0 && u64::from(size) <= size_max;
             end = match end.checked_add(size) {
@@ -46,7 +48,7 @@ impl ChunkIndex {
             };
             *frame = end;
         }
-        Ok(index)
+        Ok(Self { chunk_bytes, file_bytes, frame_ends: Some(frames) })
     }
 
     /// Returns the size of the segment file.

@@ -21,7 +21,8 @@ impl RemoteLogManager {
         partition: &Partition,
         remote: &RemoteLog,
     ) {
-        if partition.lower_leader_log_start().is_none() {
+        let starts_above_leader = partition.lower_leader_log_start().is_some();
+        if !starts_above_leader {
             return;
         }
         let Ok(lineage) = partition.with_replica(|log, _| Lineage::of(log)) else { return };
@@ -30,13 +31,13 @@ impl RemoteLogManager {
         let shared =
             remote.finished_from(lineage.log_start).filter(|s| lineage.shared_end(s).is_some());
         let Some(segment) = shared.last().cloned() else { return };
-        if self.set_lowering(key, true) {
+        if !self.try_begin_lowering(key) {
             return;
         }
         let source = Arc::clone(&segment);
         let then = self.callback(move |this, state: Result<RemoteState, String>| {
             let lower = move |this: &Self| {
-                this.set_lowering(key, false);
+                this.end_lowering(key);
                 match state {
                     Ok(state) => this.lower_log_start(key, &segment, &state.epochs),
                     Err(cause) => tracing::debug!(
@@ -49,12 +50,19 @@ impl RemoteLogManager {
         self.reader.download_state(source, then);
     }
 
-    /// Returns the previous value.
-    fn set_lowering(&self, key: PartitionKey, is_lowering: bool) -> bool {
+    /// Returns false if the replica is unknown, or its log start offset is already being lowered.
+    fn try_begin_lowering(&self, key: PartitionKey) -> bool {
         let mut replicas = self.replicas.lock();
-        replicas
-            .get_mut(&key)
-            .is_none_or(|replica| std::mem::replace(&mut replica.is_lowering, is_lowering))
+        let Some(replica) = replicas.get_mut(&key) else { return false };
+        let was_lowering = std::mem::replace(&mut replica.is_lowering, true);
+        !was_lowering
+    }
+
+    fn end_lowering(&self, key: PartitionKey) {
+        let mut replicas = self.replicas.lock();
+        if let Some(replica) = replicas.get_mut(&key) {
+            replica.is_lowering = false;
+        }
     }
 
     fn lower_log_start(&self, key: PartitionKey, source: &RemoteSegment, earlier: &EpochCache) {
@@ -78,9 +86,9 @@ impl RemoteLogManager {
     }
 }
 
-/// Extends the first epoch by the offset below the log start. A segment that has this epoch there precedes the
-/// log, because one leader wrote both records. If the log starts at the leader's active segment, no later
-/// segment is copied yet.
+/// A log that starts at the leader's active segment shares no record with any remote segment. So this extends
+/// its first epoch, if that begins at the log start, by the offset below. A segment that has this epoch there
+/// precedes the log, because one leader wrote both records.
 fn with_predecessor(mut lineage: Lineage) -> Lineage {
     let start = lineage.log_start;
     if let Some(first) = lineage.epochs.first_mut().filter(|first| first.start_offset == start) {

@@ -119,7 +119,8 @@ impl Downloads {
     }
 
     /// Returns a window that includes the non-empty `range`: the cached block if there is one, otherwise a
-    /// copy of just that range. A new block has `block_bytes`, or what the range needs.
+    /// copy of just that range. A new block has `block_bytes`, or what the range needs. Returns a
+    /// [`Stop`] also while a block is still being downloaded.
     pub(super) fn window(
         self: &Arc<Self>,
         segment: &Arc<RemoteSegment>,
@@ -127,11 +128,15 @@ impl Downloads {
         block_bytes: u32,
         waiter: &Arc<Waiter>,
     ) -> Result<Window, Stop> {
-        let (mut blocks, mut held) = (Vec::new(), Vec::new());
+        let mut blocks = Vec::new();
+        // The keys of `blocks`. The download of the next block extends their leases in the cache.
+        let mut held = Vec::new();
         let mut position = range.start;
         while position < range.end {
             let wanted = position..position.saturating_add(block_bytes).max(range.end);
             let block = self.block(segment, wanted, Demand { waiter, held: &held });
+            // The reader does not need the bytes before `range` while it waits for the next block. The cache frees
+            // them only if memory is short and they are most of the first block.
             if block.is_err()
                 && let Some(&first) = held.first()
             {
@@ -186,12 +191,15 @@ impl Downloads {
         let failure = self.failure(segment, key.1, Undecodable::Corrupt(cause));
         self.update(|state, turn| {
             let known = state.faults.get(key);
-            let is_unconfirmed = known.is_some_and(|fault| !fault.is_confirmed());
-            let is_retry = !is_unconfirmed && known.is_none_or(|fault| fault.is_due(turn.now));
-            if is_retry || is_unconfirmed {
+            // The first failure causes another download, because the bytes may have been damaged in transit. The
+            // second confirms the fault. Readers then fail, except for one download after each backoff.
+            let confirms_fault = known.is_some_and(|fault| !fault.is_confirmed());
+            let downloads_again =
+                known.is_none_or(|fault| fault.is_confirmed() && fault.is_due(turn.now));
+            if downloads_again || confirms_fault {
                 state.faults.record(key.1, failure, turn.now);
             }
-            if !is_retry && let Some(fault) = state.faults.get(key) {
+            if !downloads_again && let Some(fault) = state.faults.get(key) {
                 return fault.stop(turn.now);
             }
             state.cache.discard(segment.id, &range, &mut turn.wakes);
