@@ -179,10 +179,10 @@ fn iso_duration(text: &str) -> Option<i64> {
     if let Some(fraction) = found.get(7) {
         let millis: String = format!("{:0<3}", fraction.as_str()).chars().take(3).collect();
         let negative = found.get(6).is_some_and(|seconds| seconds.as_str().starts_with('-'));
-        total += number(&millis)? * if negative { -1 } else { 1 };
+        total = total.checked_add(number(&millis)? * if negative { -1 } else { 1 })?;
     }
     let negative = found.get(1).is_some_and(|sign| sign.as_str() == "-");
-    Some(if negative { -total } else { total })
+    if negative { total.checked_neg() } else { Some(total) }
 }
 
 /// Parses a duration into milliseconds: ISO 8601 (`P7D`, `PT1H30M`), or `7d`, `1h30m`, `90s`, `500ms`.
@@ -330,6 +330,8 @@ mod tests {
         assert_eq!(parse_timeout("2m"), Ok(Duration::from_secs(120)));
         assert!(parse_timeout("-PT2M").is_err());
         assert!(parse_iso_duration("1h").is_err());
+        assert!(parse_iso_duration("PT9223372036854775.999S").is_err());
+        assert!(parse_iso_duration("-PT-9223372036854775.808S").is_err());
         assert!(parse_iso_duration("P1M").unwrap_err().contains("months"));
         let lone_m = Regex::new(r"\dm\b").unwrap();
         for text in ["6M", "6mo", "P6M", "1y"] {
