@@ -81,7 +81,9 @@ impl ClientMetricsConfig {
     /// at a group, are none here: their time is not bounded by the value's length.
     pub fn patterns(&self) -> Result<Vec<(String, Regex)>, AlterError> {
         let compile = |(selector, pattern): &(String, String)| {
-            let whole = RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(1 << 20).build();
+            let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(1 << 20).build();
+            // The pattern is compiled alone first, so that `a)|(b` cannot escape the anchors.
+            let whole = build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")));
             let whole = whole.map_err(|error| {
                 let error = error.to_string();
                 let line = error.lines().last().unwrap_or("").trim_start_matches("error: ");
@@ -111,6 +113,7 @@ mod tests {
             ("match", "foo=bar", Some(40)),
             ("match", "client_id", Some(40)),
             ("match", "client_id=a(", Some(40)),
+            ("match", "client_id=a)|(b", Some(40)),
             ("match", "client_id=(?=a)", Some(40)),
         ] {
             let settings = Settings::from([(key.to_owned(), value.to_owned())]);

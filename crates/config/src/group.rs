@@ -229,7 +229,7 @@ pub fn validate_group(overrides: &Settings, broker: &BrokerConfig) -> Result<(),
         });
     }
     let dead_letters = "errors.deadletterqueue.topic.name";
-    if let Some(text) = overrides.get(dead_letters).filter(|text| text.starts_with("__")) {
+    if let Some(text) = overrides.get(dead_letters).filter(|text| text.trim().starts_with("__")) {
         return Err(ConfigError::Value {
             key: dead_letters.to_owned(),
             value: text.clone(),
@@ -468,6 +468,11 @@ mod tests {
                 "errors.deadletterqueue.topic.name",
                 "__x",
                 "errors.deadletterqueue.topic.name=__x: the name must not start with __",
+            ),
+            (
+                "errors.deadletterqueue.topic.name",
+                " __x",
+                "errors.deadletterqueue.topic.name= __x: the name must not start with __",
             ),
             (
                 "streams.num.standby.replicas",
