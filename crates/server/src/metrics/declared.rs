@@ -265,20 +265,20 @@ metrics! {
         TRANSACTIONAL_IDS: Gauge "ottla_transactional_ids" ["state"]
             "Transactional ids that this broker coordinates, by state.";
         PRODUCER_IDS: Gauge "kafka_server_replicamanager_produceridcount" []
-            "Producer ids tracked by the partitions on this broker.";
+            "Producer ids tracked by the partitions that this broker leads.";
         LATE_TRANSACTIONS: Gauge "kafka_server_replicamanager_partitionswithlatetransactionscount" []
-            "Partitions with a transaction open for longer than the maximum timeout.";
+            "Partitions that this broker leads with a transaction open for longer than the maximum timeout.";
     }
 
     /// Log series are limited to 10,000 partitions. The [scrub](../GUARANTEES.md#checksums) verifies the stored
     /// batches.
     section "Logs and disks" {
         LOG_SIZE: Gauge "kafka_log_log_size" ["topic", "partition"]
-            "Size of a partition's log, in bytes.";
+            "Size of the log of a partition that this broker leads, in bytes.";
         LOG_START_OFFSET: Gauge "kafka_log_log_logstartoffset" ["topic", "partition"]
-            "Log start offset of a partition.";
+            "Log start offset of a partition that this broker leads.";
         LOG_END_OFFSET: Gauge "kafka_log_log_logendoffset" ["topic", "partition"]
-            "Log end offset of a partition.";
+            "Log end offset of a partition that this broker leads.";
         LOGS_NOT_SHOWN: Gauge "ottla_partitions_not_shown" []
             "Partitions omitted from per-partition metrics by the series limit.";
         DIRECTORY_FREE_BYTES: Gauge "ottla_log_directory_free_bytes" ["directory"]
