@@ -59,12 +59,13 @@ fn load(paths: &[&str], stock: &str) -> Outcome<Settings> {
         let failed = |error: String| Failure::Failed(format!("failed to read {path}: {error}"));
         let is_first = texts.is_empty();
         let file = read(path, stock);
-        // Two of the paths are one file.
+        // Skip a file that was already seen: in the image, /opt/bitnami/kafka is a link to /opt/kafka.
         if file == Ok(None) || texts.contains(&file) {
             continue;
         }
         texts.push(file.clone());
-        // An init script edits the example file, where Bitnami's image has a copy of the mounted one.
+        // After the first file, only an edited example file applies. Init scripts edit that path, because
+        // Bitnami's image has a copy of the mounted file there.
         if !is_first && !std::fs::read_to_string(path).is_ok_and(|text| is_example(&text, stock)) {
             println!("ottla: {path}: ignored; move its settings to the file that was loaded");
             continue;
@@ -86,10 +87,12 @@ fn load(paths: &[&str], stock: &str) -> Outcome<Settings> {
     Ok(all)
 }
 
+/// Whether `text` is one of the image's example files, edited or not. Its first line identifies it.
 fn is_example(text: &str, stock: &str) -> bool {
     text.lines().next() == stock.lines().next()
 }
 
+/// The text that the user supplied at `path`; `None` if there is no file, or only an unchanged example file.
 fn read(path: &str, stock: &str) -> Result<Option<String>, String> {
     use ErrorKind::{IsADirectory, NotADirectory, NotFound};
     match std::fs::read(path) {

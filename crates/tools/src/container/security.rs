@@ -145,11 +145,11 @@ pub(super) fn complete(
             }
         }
     }
-    let mut shared = None;
+    let mut shared_note = None;
     if has_sasl && let Some(users) = Users::read(variables)? {
         match users.source {
             Source::Variables => {}
-            Source::SharedDir => shared = Some(generated_users::shared_note()),
+            Source::SharedDir => shared_note = Some(generated_users::shared_note()),
             Source::SeparateDir { .. } => use_node_user(settings)?,
         }
         let is_sasl = |protocol| [SaslPlaintext, SaslSsl].contains(protocol);
@@ -159,7 +159,7 @@ pub(super) fn complete(
     let is_unused = |name: &&str| if is_in_any_form(&TLS, name) { !has_tls } else { !has_sasl };
     let unused: Vec<_> = variables.0.keys().map(String::as_str).filter(is_unused).collect();
     let why = "ignored; these variables apply to TLS or SASL listeners, and none is configured";
-    Ok(if unused.is_empty() { shared } else { Some(format!("{}: {why}", unused.join(", "))) })
+    Ok(if unused.is_empty() { shared_note } else { Some(format!("{}: {why}", unused.join(", "))) })
 }
 
 /// Makes [`NODE_USER`] a super user, and has the nodes authenticate with PLAIN.
@@ -279,19 +279,20 @@ fn modules<'a>(settings: &mut Settings, users: &Users, listeners: impl Iterator<
     settings.entry("sasl.enabled.mechanisms".to_owned()).or_insert_with(|| MECHANISMS.to_owned());
     let enabled = list(settings, "sasl.enabled.mechanisms");
     let controllers = list(settings, "controller.listener.names");
-    let between = settings.get("inter.broker.listener.name").cloned().unwrap_or_default();
+    let inter_broker = settings.get("inter.broker.listener.name").cloned().unwrap_or_default();
     for name in listeners {
         let prefix = format!("listener.name.{}", name.to_lowercase());
-        let is = |other: &str| other.eq_ignore_ascii_case(name);
-        let is_controller = controllers.iter().any(|controller| is(controller));
+        let is_this_listener = |other: &str| other.eq_ignore_ascii_case(name);
+        let is_controller = controllers.iter().any(|controller| is_this_listener(controller));
+        // `own` is the user with which this node connects to the same listener of other nodes.
         let (own, mechanisms) = if is_controller {
             let own = users.controller.as_ref();
-            let mechanism = mechanism(settings, "controller", &enabled);
+            let mechanism = ensure_mechanism(settings, "controller", &enabled);
             let key = format!("{prefix}.sasl.enabled.mechanisms");
             settings.entry(key).or_insert_with(|| mechanism.clone());
             (own, vec![mechanism])
-        } else if is(&between) {
-            mechanism(settings, "inter.broker", &enabled);
+        } else if is_this_listener(&inter_broker) {
+            ensure_mechanism(settings, "inter.broker", &enabled);
             (users.broker.as_ref(), enabled.clone())
         } else {
             (None, enabled.clone())
@@ -307,7 +308,7 @@ fn modules<'a>(settings: &mut Settings, users: &Users, listeners: impl Iterator<
 }
 
 /// Returns `sasl.mechanism.<between>.protocol`, and sets it to the first enabled mechanism if it is unset.
-fn mechanism(settings: &mut Settings, between: &str, enabled: &[String]) -> String {
+fn ensure_mechanism(settings: &mut Settings, between: &str, enabled: &[String]) -> String {
     let key = format!("sasl.mechanism.{between}.protocol");
     settings.entry(key).or_insert_with(|| enabled.first().cloned().unwrap_or_default()).clone()
 }

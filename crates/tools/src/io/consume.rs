@@ -148,16 +148,20 @@ impl<'a, S: Sink> Reader<'a, S> {
         let mut failing_since = None;
         let mut has_warned = false;
         while self.delivery.end.is_none() {
+            // The start of this attempt, and the time spent in the sink so far. Time in the sink does not count
+            // toward the timeout, because no request progresses during it.
             let started = (Instant::now(), self.delivery.blocked);
             let updated = self.update(cluster).await;
             if self.delivery.end.is_some() {
                 break;
             }
             match updated {
+                // A pending lookup is no failure yet, but its time counts toward the timeout.
                 Ok(()) if self.lookups.oldest().is_some() => {
                     failing_since.get_or_insert(started);
                 }
                 Ok(()) if self.is_finished()? => break,
+                // A partition's last fetch failed, so the current period of failures has not ended.
                 Ok(()) if self.delivery.pipeline.failing_partition().is_some() => {}
                 Ok(()) => {
                     failing_since = None;
@@ -298,6 +302,7 @@ impl<'a, S: Sink> Reader<'a, S> {
         self.join(cluster).await
     }
 
+    /// Rejoins the group if that is due.
     async fn join(&mut self, cluster: &mut Cluster) -> Outcome {
         if self.must_join
             && let Some(member) = self.member.as_mut()

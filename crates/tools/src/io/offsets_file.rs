@@ -70,6 +70,7 @@ fn from_csv(text: &str) -> Result<OffsetsFile, String> {
         // An empty separator means a tab, which `trim` removed from `sep=<tab>`.
         return separated(rest, declared.first().copied().unwrap_or(b'\t'), 1);
     }
+    // If every separator fails, report the error of the one that occurs most often in the first line.
     let mut nearest = None;
     for separator in SEPARATORS {
         match separated(text, separator, 0) {

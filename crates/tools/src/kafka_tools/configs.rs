@@ -57,6 +57,13 @@ pub(super) const SPEC: Spec = Spec {
 /// Options that may be repeated.
 const LISTS: &[&str] = &["delete-config", "entity-name", "entity-type"];
 
+/// The config sources of dynamic settings in DescribeConfigs.
+const DYNAMIC_TOPIC_CONFIG: i8 = 1;
+const DYNAMIC_BROKER_CONFIG: i8 = 2;
+const DYNAMIC_DEFAULT_BROKER_CONFIG: i8 = 3;
+const DYNAMIC_CLIENT_METRICS_CONFIG: i8 = 7;
+const DYNAMIC_GROUP_CONFIG: i8 = 8;
+
 const EXPECTED: &str = "Invalid entity config: all configs to be added must be in the format \
     \"key=val\" or  \"key=[val1,val2]\" to group values which contain commas.";
 
@@ -273,12 +280,12 @@ async fn known(cluster: &mut Cluster, kind: ConfigType) -> Outcome<Vec<String>> 
 /// Whether the entry is a dynamic setting of this entity, rather than an inherited one.
 fn dynamic(kind: ConfigType, name: &str, entry: &ConfigEntry) -> bool {
     match kind {
-        ConfigType::Topic => entry.source == 1,
-        ConfigType::Broker if name.is_empty() => entry.source == 3,
-        ConfigType::Broker => entry.source == 2,
+        ConfigType::Topic => entry.source == DYNAMIC_TOPIC_CONFIG,
+        ConfigType::Broker if name.is_empty() => entry.source == DYNAMIC_DEFAULT_BROKER_CONFIG,
+        ConfigType::Broker => entry.source == DYNAMIC_BROKER_CONFIG,
         ConfigType::BrokerLogger => true,
-        ConfigType::ClientMetrics => entry.source == 7,
-        ConfigType::Group => entry.source == 8,
+        ConfigType::ClientMetrics => entry.source == DYNAMIC_CLIENT_METRICS_CONFIG,
+        ConfigType::Group => entry.source == DYNAMIC_GROUP_CONFIG,
     }
 }
 

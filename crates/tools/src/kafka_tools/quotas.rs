@@ -8,6 +8,9 @@ use crate::client::admin::quotas::Quotas;
 use crate::failure::Outcome;
 use crate::io::output::Out;
 
+/// Makes DescribeClientQuotas omit the entities that also have a type that the filter does not name.
+const STRICT: bool = true;
+
 /// The entity type's name in the protocol.
 fn entity_type(entity: &Entity) -> &'static str {
     match entity.kind {
@@ -23,10 +26,11 @@ fn explicit_name(entity: &Entity) -> Option<String> {
 }
 
 pub(super) async fn describe(entities: &[Entity], cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    // In the filter, `None` matches any name, and `Some(None)` matches the default entity.
     let name = |entity: &Entity| entity.name.is_some().then(|| explicit_name(entity));
     let filter: Vec<_> =
         entities.iter().map(|entity| (entity_type(entity), name(entity))).collect();
-    for quotas in cluster.describe_client_quotas(&filter, true).await? {
+    for quotas in cluster.describe_client_quotas(&filter, STRICT).await? {
         let values = quotas.values.iter().map(|(key, value)| format!("{key}={value:?}"));
         let values = join_with(values, ", ");
         out.line(&format!("Quota configs for {} are {values}", describe_entity(&quotas)))?;
@@ -88,13 +92,13 @@ fn check_names(entities: &[Entity], keys: &[&str]) -> Outcome {
             unknown.join(", ")
         )));
     }
-    let count = keys.iter().filter(scram).count();
-    if count > 0 && entities.iter().any(|entity| entity.name.as_deref() == Some("")) {
+    let scram_count = keys.iter().filter(scram).count();
+    if scram_count > 0 && entities.iter().any(|entity| entity.name.as_deref() == Some("")) {
         let text = "The use of --entity-default or --user-defaults is not allowed with User SCRAM \
                     Credentials using --bootstrap-server.";
         return Err(invalid(text));
     }
-    if count > 0 && count < keys.len() {
+    if scram_count > 0 && scram_count < keys.len() {
         let text = "Cannot alter both quota and SCRAM credential configs simultaneously for 'users' using \
                     --bootstrap-server.";
         return Err(invalid(text));
@@ -109,7 +113,7 @@ async fn check_set(entities: &[Entity], removed: &[String], cluster: &mut Cluste
     }
     let filter: Vec<_> =
         entities.iter().map(|e| (entity_type(e), Some(explicit_name(e)))).collect();
-    let found = cluster.describe_client_quotas(&filter, true).await?;
+    let found = cluster.describe_client_quotas(&filter, STRICT).await?;
     let set = |key: &String| found.iter().any(|quotas| quotas.values.iter().any(|(k, _)| k == key));
     let missing: Vec<_> = removed.iter().filter(|key| !set(key)).map(String::as_str).collect();
     if missing.is_empty() {
@@ -127,13 +131,13 @@ pub(super) async fn alter(
 ) -> Outcome {
     let keys = added.iter().map(|(key, _)| key).chain(&removed);
     check_names(entities, &keys.map(String::as_str).collect::<Vec<_>>())?;
-    let (users, quotas): (Vec<_>, Vec<_>) =
+    let (credentials, quotas): (Vec<_>, Vec<_>) =
         added.into_iter().partition(|(key, _)| is_mechanism(key));
-    let (users_gone, quotas_gone): (Vec<_>, Vec<_>) =
+    let (credentials_gone, quotas_gone): (Vec<_>, Vec<_>) =
         removed.into_iter().partition(|key| is_mechanism(key));
-    if !users.is_empty() || !users_gone.is_empty() {
+    if !credentials.is_empty() || !credentials_gone.is_empty() {
         let user = entities.first().and_then(|entity| entity.name.clone()).unwrap_or_default();
-        return scram::alter(cluster, &user, &users, &users_gone).await;
+        return scram::alter(cluster, &user, &credentials, &credentials_gone).await;
     }
     check_set(entities, &quotas_gone, cluster).await?;
     let mut changes = Vec::new();

@@ -37,7 +37,11 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     if options.has("node-id") && options.has("process-role") {
         println!("--node-id takes precedence over --process-role");
     }
-    stop(&options).map_or_else(|failure| exit(Err(failure)), Err)
+    match stop(&options) {
+        // `Exit` carries any exit code in `Err`, including 0.
+        Ok(code) => Err(code),
+        Err(failure) => exit(Err(failure)),
+    }
 }
 
 /// Signals the selected brokers. Returns the same exit code as Kafka's script.

@@ -264,6 +264,7 @@ async fn delete(options: &Options, cluster: &mut Cluster) -> Outcome {
     let found = chosen(options, cluster).await?;
     let mut names = crate::client::topic_names(&found);
     let list = options.value("topic").unwrap_or_default();
+    // A pattern never deletes an internal topic or one that stores schemas; only its literal name does.
     if names.iter().any(|name| !is_named(name, list)) {
         let mut protected = cluster.registry_topics().await?;
         protected.push(REMOTE_LOG_METADATA_TOPIC.to_owned());

@@ -15,6 +15,14 @@ const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 const DYNAMIC_BROKER_CONFIG: i8 = 2;
 const DYNAMIC_DEFAULT_BROKER_CONFIG: i8 = 3;
 
+/// What a change does to `min.insync.replicas`.
+#[derive(Clone, Copy)]
+enum NewValue {
+    Set(usize),
+    /// The setting is deleted, so each topic inherits a value.
+    Inherited,
+}
+
 /// Fails if `changes` to a topic or to brokers would put a partition below its min ISR. Brokers cap the setting
 /// at the replication factor, so only partitions with a replica out of sync can be affected.
 pub(crate) async fn check(
@@ -22,12 +30,11 @@ pub(crate) async fn check(
     resource: &ConfigResource,
     changes: &[AlterConfigOp],
 ) -> Outcome {
-    // The new value, or `None` if the setting is deleted and each topic inherits one.
     let wanted = changes.iter().find_map(|change| match change {
         AlterConfigOp::Set(key, value) if key == MIN_ISR => {
-            value.trim().parse::<usize>().ok().map(Some)
+            value.trim().parse::<usize>().ok().map(NewValue::Set)
         }
-        AlterConfigOp::Delete(key) if key == MIN_ISR => Some(None),
+        AlterConfigOp::Delete(key) if key == MIN_ISR => Some(NewValue::Inherited),
         _ => None,
     });
     let Some(wanted) = wanted else { return Ok(()) };
@@ -42,7 +49,11 @@ pub(crate) async fn check(
     let mut short: BTreeMap<&str, Vec<(i32, usize)>> = BTreeMap::new();
     for topic in &topics {
         for part in &topic.partitions {
-            let required = wanted.unwrap_or(usize::MAX).min(part.replica_nodes.len());
+            let required = match wanted {
+                NewValue::Set(value) => value.min(part.replica_nodes.len()),
+                // The inherited value is not known yet, so assume the highest that can apply.
+                NewValue::Inherited => part.replica_nodes.len(),
+            };
             if part.leader_id >= 0 && part.isr_nodes.len() < required {
                 let parts = short.entry(topic.name.as_deref().unwrap_or_default()).or_default();
                 parts.push((part.partition_index, part.isr_nodes.len()));
@@ -58,8 +69,9 @@ pub(crate) async fn check(
     let mut stopped = Vec::new();
     for result in cluster.describe_configs(&resources, options).await? {
         let config = result.configs.first();
-        let is_own = config.is_some_and(|config| config.config_source == DYNAMIC_TOPIC_CONFIG);
-        if is_own && resource.kind == ConfigType::Broker {
+        let has_topic_override =
+            config.is_some_and(|config| config.config_source == DYNAMIC_TOPIC_CONFIG);
+        if has_topic_override && resource.kind == ConfigType::Broker {
             continue;
         }
         let current: usize =
@@ -67,7 +79,10 @@ pub(crate) async fn check(
         let mut synonyms = config.into_iter().flat_map(|config| &config.synonyms);
         let inherited = synonyms.find(|synonym| synonym.source != source_of(resource));
         let inherited = inherited.and_then(|synonym| synonym.value.as_ref()?.parse::<usize>().ok());
-        let next = wanted.or(inherited).unwrap_or(1);
+        let next = match wanted {
+            NewValue::Set(value) => value,
+            NewValue::Inherited => inherited.unwrap_or(1),
+        };
         let parts = short.get(&*result.resource_name).into_iter().flatten();
         let writable = parts.filter(|(_, in_sync)| (current..next).contains(in_sync));
         stopped

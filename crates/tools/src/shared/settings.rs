@@ -61,7 +61,9 @@ pub(crate) async fn check_known(
 
 pub(crate) fn row(entry: &ConfigEntry) -> Value {
     let source = match entry.source {
+        // DYNAMIC_TOPIC_CONFIG, DYNAMIC_CLIENT_METRICS_CONFIG and DYNAMIC_GROUP_CONFIG.
         1 | 7 | 8 => "set",
+        // DYNAMIC_BROKER_CONFIG and DYNAMIC_BROKER_LOGGER_CONFIG.
         2 | 6 => "set on this broker",
         3 => "set for all brokers",
         4 => "server.properties",

@@ -37,6 +37,8 @@ pub(super) fn entities(options: &Options, action: &str) -> Result<Vec<Entity>, S
     });
     let flagged: Vec<_> = flagged.collect();
     let general = ["entity-type", "entity-name", "entity-default"];
+    // Mixing `--entity-*` options with flags such as `--topic` is an error, but errors in the types of both
+    // forms are reported first.
     let mixed = !flagged.is_empty() && general.iter().any(|name| options.has(name));
     let found = if flagged.is_empty() || mixed { typed } else { flagged.clone() };
     let mut kinds: Vec<_> = found.iter().map(|entity| entity.kind).collect();

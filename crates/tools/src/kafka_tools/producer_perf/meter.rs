@@ -24,7 +24,8 @@ struct Count {
 }
 
 impl Count {
-    fn new(records: u64) -> Self {
+    /// `expected_records` sets only the sampling rate. A window prints no percentiles, so it passes `u64::MAX`.
+    fn new(expected_records: u64) -> Self {
         Self {
             since: Instant::now(),
             records: 0,
@@ -32,7 +33,7 @@ impl Count {
             latency: Duration::ZERO,
             longest: Duration::ZERO,
             samples: Vec::new(),
-            each: records.div_ceil(SAMPLES).max(1),
+            each: expected_records.div_ceil(SAMPLES).max(1),
         }
     }
 

@@ -168,8 +168,10 @@ impl Listing {
 
 /// Flushes everything under a directory to disk.
 pub(crate) fn sync(disk: &RealDisk, dir: &Path) -> Outcome {
+    // The number of files is unknown, so prefer one sync of the file system to any number of single ones.
     match disk.sync_tree(dir, usize::MAX) {
         Ok(true) => Ok(()),
+        // The disk cannot sync the tree with one call, and has synced nothing.
         Ok(false) => sync_each(dir),
         Err(error) => Err(file_error(dir, &error)),
     }

@@ -106,14 +106,16 @@ async fn race<T>(
                 }
             }
             Ok(Some(result)) => return result,
+            // Every address was tried and has failed.
             Ok(None) => return Err(Failure::Unreachable(errors.join("; "))),
+            // The head start has passed: the running attempts continue, and the next address joins them.
             Err(_) => {}
         }
     }
 }
 
 /// Describes the quorum through any broker that can, and returns the connection to that broker. Without an
-/// active controller, brokers respond late or never.
+/// active controller, brokers respond late or never. The quorum is `None` if the broker cannot describe one.
 async fn find_quorum(cluster: &Cluster) -> Outcome<(Cluster, Option<PartitionData>)> {
     let describe = async |address: &Address| {
         let other = |why: String| Failure::Unreachable(format!("{address}: {why}"));
@@ -149,13 +151,14 @@ async fn confirm_voters(cluster: &mut Cluster, first: PartitionData) -> Outcome<
     }
 }
 
+/// Whether each follower that counts as in sync has provably fetched since `before`, or has no fetch time.
 fn is_confirmed(quorum: &Quorum, before: &[VoterProgress], now: &[VoterProgress]) -> bool {
     let Quorum::Active { leader, voters } = quorum else { return true };
-    let started = before.iter().map(|voter| voter.last_fetch_ms).max().unwrap_or(-1);
+    let newest_fetch_ms = before.iter().map(|voter| voter.last_fetch_ms).max().unwrap_or(-1);
     let is_doubtful = |voter: &VoterProgress| {
         voter.id != *leader
             && voters.get(&voter.id) == Some(&Voter::InSync)
-            && (0..started.saturating_add(HELD_FETCH_MS)).contains(&voter.last_fetch_ms)
+            && (0..newest_fetch_ms.saturating_add(HELD_FETCH_MS)).contains(&voter.last_fetch_ms)
     };
     !now.iter().any(is_doubtful)
 }

@@ -2,6 +2,7 @@
 
 use ottla_planner::Change;
 
+/// By default, a batch has at most this many partitions that copy more than `SMALL_BYTES`.
 const AT_A_TIME: usize = 5;
 /// By default, a batch has up to `SMALL_MAX` partitions if the additional ones copy at most `SMALL_BYTES` each.
 const SMALL_MAX: usize = 100;
@@ -21,20 +22,25 @@ pub(super) fn split(changes: Vec<Change>, at_a_time: Option<usize>) -> Vec<Vec<C
     let (reorders, moves): (Vec<_>, Vec<_>) = changes.into_iter().partition(is_reorder);
     let (large_max, all_max) = at_a_time.map_or((AT_A_TIME, SMALL_MAX), |count| (count, count));
     let mut batches: Vec<Vec<Change>> = Vec::new();
-    let (mut large, mut bytes) = (0, 0);
+    // The large moves and the journal space of the last batch.
+    let (mut large, mut journal_bytes) = (0, 0);
     for change in moves {
         let is_large = usize::from(change.bytes > SMALL_BYTES && change.adding().next().is_some());
         // An upper estimate: the topic's name twice, and each replica as a list entry and an id.
-        let size = 2 * change.topic.len() + 60 + 20 * (change.from.len() + change.to.len());
-        (large, bytes) = (large + is_large, bytes + size);
+        let entry_bytes = 2 * change.topic.len() + 60 + 20 * (change.from.len() + change.to.len());
+        large += is_large;
+        journal_bytes += entry_bytes;
         match batches.last_mut() {
             Some(last)
-                if last.len() < all_max && large <= large_max && bytes <= JOURNAL_BYTES_MAX =>
+                if last.len() < all_max
+                    && large <= large_max
+                    && journal_bytes <= JOURNAL_BYTES_MAX =>
             {
                 last.push(change);
             }
             _ => {
-                (large, bytes) = (is_large, size);
+                large = is_large;
+                journal_bytes = entry_bytes;
                 batches.push(vec![change]);
             }
         }

@@ -61,6 +61,14 @@ pub(super) enum Mode {
     Lost,
 }
 
+/// Whether a written record names this process as its owner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Ownership {
+    Held,
+    /// The record names no process, so the next run takes it over without waiting.
+    Released,
+}
+
 impl Journal {
     pub(super) fn new() -> Self {
         let id = ottla_server::random_uuid();
@@ -76,7 +84,7 @@ impl Journal {
 
     /// Becomes the only running reassignment command, and takes over the records of earlier ones.
     pub(super) async fn claim(&mut self, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-        if let Err(failure) = self.write(cluster, true).await {
+        if let Err(failure) = self.write(cluster, Ownership::Held).await {
             self.mode = match failure.code() {
                 Some(ErrorCode::ClusterAuthorizationFailed) => Mode::Denied,
                 Some(ErrorCode::InvalidConfig | ErrorCode::PolicyViolation) => Mode::Memory,
@@ -109,8 +117,9 @@ impl Journal {
     /// Stores the state. Call this before making the change that it describes.
     pub(super) async fn save(&mut self, cluster: &mut Cluster) -> Outcome {
         if matches!(self.mode, Mode::Durable | Mode::Claiming) {
+            // This read fails if another run has taken over the record, which the write would recreate.
             self.others(cluster).await?;
-            self.write(cluster, true).await?;
+            self.write(cluster, Ownership::Held).await?;
         }
         Ok(())
     }
@@ -123,9 +132,12 @@ impl Journal {
     /// Deletes the record, or leaves it to the next run if something remains to be restored.
     pub(super) async fn release(&mut self, cluster: &mut Cluster) -> Outcome {
         match self.mode {
-            Mode::Durable if !self.undo.is_empty() => self.write(cluster, false).await,
+            Mode::Durable if !self.undo.is_empty() => {
+                self.write(cluster, Ownership::Released).await
+            }
             Mode::Durable => self.alter(cluster, AlterConfigOp::Delete(self.key.clone())).await,
             Mode::Claiming => {
+                // This run has not stored the adopted state, so those records must stay for the next run.
                 self.adopted.clear();
                 self.alter(cluster, AlterConfigOp::Delete(self.key.clone())).await
             }
@@ -140,11 +152,11 @@ impl Journal {
         cluster: &mut Cluster,
         out: &mut Out,
     ) -> Outcome<BTreeMap<String, Value>> {
-        let mut started = Instant::now();
+        let mut unchanged_since = Instant::now();
         let mut has_said = false;
         loop {
             let Some(owner) = others.values().find_map(live_owner) else { return Ok(others) };
-            if started.elapsed() >= LEASE {
+            if unchanged_since.elapsed() >= LEASE {
                 return Ok(others);
             }
             if !std::mem::replace(&mut has_said, true) {
@@ -167,7 +179,7 @@ impl Journal {
                          interrupt it"
                     )));
                 }
-                started = Instant::now();
+                unchanged_since = Instant::now();
             }
             others = now;
         }
@@ -196,10 +208,12 @@ impl Journal {
         }
     }
 
-    async fn write(&mut self, cluster: &mut Cluster, is_owned: bool) -> Outcome {
+    async fn write(&mut self, cluster: &mut Cluster, ownership: Ownership) -> Outcome {
         self.writes += 1;
         let mut record = self.undo.to_json();
-        if is_owned && let Some(fields) = record.as_object_mut() {
+        if ownership == Ownership::Held
+            && let Some(fields) = record.as_object_mut()
+        {
             let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
             fields.insert("host".into(), host.into());
             fields.insert("pid".into(), std::process::id().into());

@@ -115,7 +115,7 @@ impl Throttles {
         Ok(())
     }
 
-    /// Sets the rate on brokers. Returns those that did not respond.
+    /// Saves the brokers' previous rates in the journal, and then sets `rate`. Returns those that did not respond.
     pub(super) async fn set_rate(
         &mut self,
         cluster: &mut Cluster,
@@ -128,10 +128,10 @@ impl Throttles {
             if last == Some(rate) {
                 continue;
             }
-            let is_known = self.journal.undo.rates.contains_key(&id);
+            let is_in_journal = self.journal.undo.rates.contains_key(&id);
             match own_rates(cluster, id).await? {
                 OwnRates::Unreachable => silent.push(id),
-                OwnRates::Hidden if !is_known => {
+                OwnRates::Hidden if !is_in_journal => {
                     if self.applied.insert(id, rate).is_none() {
                         warn(&format!(
                             "broker {id} keeps its own throttle rate: the broker does not report \
@@ -139,6 +139,7 @@ impl Throttles {
                         ));
                     }
                 }
+                // The broker shows its rates, or hides them after the journal has saved the previous ones.
                 current => {
                     let own = self.journal.undo.rates.entry(id).or_default();
                     if let OwnRates::Shown(current) = &current {
@@ -147,8 +148,9 @@ impl Throttles {
                     } else {
                         own.written.clear();
                     }
+                    // Either rate may be in effect if the run ends during the change.
                     own.written.extend(last.into_iter().chain([rate]).map(|one| one.to_string()));
-                    if self.journal.mode == Mode::Memory && !is_known {
+                    if self.journal.mode == Mode::Memory && !is_in_journal {
                         announce(&format!("broker {id}"), RATE_KEYS, &own.before);
                     }
                     saved.push(id);

@@ -236,7 +236,7 @@ impl Schemas {
             );
             Some(reader.naming_branches())
         };
-        // Keys are often numbers, which may look like the prefix with an id.
+        // Keys are often numbers, which may look like the prefix with an id, so only their reader guesses.
         let parts = [
             PartDecoder { framed: reader(true), unframed: key, has_reported_fallback: false },
             PartDecoder { framed: reader(false), unframed: value, has_reported_fallback: false },
@@ -252,7 +252,8 @@ impl Schemas {
 }
 
 impl PartDecoder<'_> {
-    /// Returns the data as JSON; `None` if it has no schema. A schema that the data names takes precedence.
+    /// Returns the data as JSON, or the reason why decoding failed; `None` if it has no schema. A schema that the
+    /// data names (`framed`) takes precedence over the one that the options give (`unframed`).
     fn decode(&mut self, data: &[u8], header: Option<&[u8]>) -> Option<Result<String, String>> {
         let framed = self.framed.as_mut().and_then(|reader| reader.describe(data, header));
         let framed = framed.map(|described| described.value.map(|(_, json)| json));
@@ -325,6 +326,7 @@ impl Decoder<'_> {
         partition: &TopicPartition,
         record: Record<'r>,
     ) -> Record<'r> {
+        // A value that begins with 0 or 1 may have the prefix of a schema ID or a GUID, so it is not reported.
         let is_plain = has_plain_value(&record)
             && record.value.as_deref().is_some_and(|value| !matches!(value, [0 | 1, ..]));
         if is_plain {

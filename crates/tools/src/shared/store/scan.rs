@@ -92,7 +92,8 @@ impl<'a> Scan<'a> {
         Ok(None)
     }
 
-    /// Reads a manifest; `None` if it was deleted after the listing.
+    /// Reads a manifest; `None` if it was deleted after the listing. The contents are `None` if the segment has a
+    /// defect: a missing object, an unreadable manifest or a wrong size.
     pub(crate) async fn manifest(
         &self,
         stored: &'a StoredSegment,

@@ -179,24 +179,28 @@ impl Run<'_> {
         let adopted = self.own_moves(&view.status);
         if !adopted.is_empty() {
             say(self.out, &format!("Resuming {} reassignment(s).", adopted.len()));
-            return self.run_batch(&adopted, view, false).await;
+            let is_new = false;
+            return self.run_batch(&adopted, view, is_new).await;
         }
         if review.changes.is_empty() {
             say(
                 self.out,
                 &format!("Waiting for the reassignment of {}.", list(review.awaited.keys())),
             );
-            return self.watch(review.awaited, false).await;
+            let is_own = false;
+            return self.watch(review.awaited, is_own).await;
         }
         let mut left = review.changes.len();
         for batch in batch::split(review.changes, self.job.options.at_a_time) {
             if self.completed > 0 {
-                self.check_wait(false)?;
+                let is_moving = false;
+                self.check_wait(is_moving)?;
             }
             self.validate(&batch, view).await?;
             if self.disturbance.is_none() {
                 say(self.out, &format!("Reassigning {} of {left} partitions.", batch.len()));
-                self.run_batch(&batch, view, true).await?;
+                let is_new = true;
+                self.run_batch(&batch, view, is_new).await?;
             }
             if self.disturbance.is_some() {
                 break;
@@ -206,7 +210,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Checks that the brokers and the batch's partitions are still as the plan assumed.
+    /// Sets `disturbance` unless the brokers and the batch's partitions are still as the plan assumed.
     async fn validate(&mut self, batch: &[Change], view: &View) -> Outcome {
         let names: Vec<_> = batch.iter().map(name).collect();
         let status = Status::take(self.cluster, Some(&topics_of(&names))).await?;
@@ -234,6 +238,7 @@ impl Run<'_> {
             self.throttle(batch, view).await?;
         }
         if is_new && self.disturbance.is_some() {
+            // A broker did not respond to its throttle, so submit nothing and let the caller plan again.
             targets.clear();
         } else if is_new {
             let wanted = targets.iter().map(|(name, to)| (name.clone(), Some(to.clone())));
@@ -242,7 +247,8 @@ impl Run<'_> {
                 self.disturbance = Some(format!("the controller rejected {failure}"));
             }
         }
-        self.watch(targets, true).await?;
+        let is_own = true;
+        self.watch(targets, is_own).await?;
         self.throttles.journal.renew(self.cluster).await?;
         self.throttles.remove_entries(self.cluster).await?;
         self.throttles.journal.undo.moves.clear();

@@ -27,6 +27,7 @@ const OUTPACED_AFTER: Duration = Duration::from_secs(6);
 
 impl Run<'_> {
     /// Waits until the partitions have reached their targets, or are no longer being reassigned to them.
+    /// `is_own` is true if this run started or adopted the reassignments, and false for another client's.
     pub(super) async fn watch(&mut self, mut pending: Assignment, is_own: bool) -> Outcome {
         let mut progress = Progress::new();
         let mut pause = PAUSE_MIN;
@@ -40,7 +41,9 @@ impl Run<'_> {
             self.throttles.journal.renew(self.cluster).await?;
             let status = Status::take(self.cluster, Some(&topics_of(pending.keys()))).await?;
             let count = pending.len();
-            if self.settle(&mut pending, &cancelled, &status, agreed.elapsed() > METADATA_LAG_MAX) {
+            let is_overdue = agreed.elapsed() > METADATA_LAG_MAX;
+            let does_metadata_agree = self.settle(&mut pending, &cancelled, &status, is_overdue);
+            if does_metadata_agree {
                 agreed = Instant::now();
             }
             if pending.len() < count {
@@ -129,7 +132,8 @@ impl Run<'_> {
         progress: &mut Progress,
         is_own: bool,
     ) -> Outcome<u64> {
-        self.check_wait(true)?;
+        let is_moving = true;
+        self.check_wait(is_moving)?;
         let sample = Sample::take(self.cluster, status, names).await?;
         let stalled = progress.observe(&sample, Instant::now());
         if stalled > self.job.options.stall_timeout {
