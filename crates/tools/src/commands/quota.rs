@@ -69,6 +69,7 @@ struct EntityArgs {
 }
 
 impl EntityArgs {
+    /// The entity types that the options name. A component without a name stands for the default entity.
     fn components(&self) -> Vec<Component> {
         let parts = [("user", &self.user), ("client-id", &self.client_id), ("ip", &self.ip)];
         let part = |(kind, name): (&'static str, &Option<String>)| {
@@ -121,7 +122,9 @@ fn done(count: usize, out: &mut Out) -> Outcome {
 async fn list(entity: &[Component], cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let mut rows = Vec::new();
     let filter = entity.iter().map(|(kind, name)| (*kind, Some(name.clone()))).collect::<Vec<_>>();
-    for quotas in cluster.describe_client_quotas(&filter, false).await? {
+    // `--user alice` also lists the quotas of that user's client IDs.
+    let is_strict = false;
+    for quotas in cluster.describe_client_quotas(&filter, is_strict).await? {
         let name = |kind: &str| {
             let found = quotas.entity.iter().find(|(found, _)| found == kind);
             found.map(|(_, name)| name.clone().unwrap_or_else(|| "default".to_owned()))

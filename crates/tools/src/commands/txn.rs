@@ -85,7 +85,7 @@ pub(crate) fn run(args: TxnArgs) -> Outcome {
 }
 
 async fn list(state: Option<String>, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let complete = check_listing(cluster, Coordinator::Transaction).await;
+    let checked = check_listing(cluster, Coordinator::Transaction).await;
     let listed = cluster.list_transactions(state, Vec::new()).await?;
     let rows = listed.into_iter().map(|(broker, found)| {
         json!({
@@ -96,7 +96,7 @@ async fn list(state: Option<String>, cluster: &mut Cluster, out: &mut Out) -> Ou
         })
     });
     let columns = ["transactional_id", "coordinator", "producer_id", "state"];
-    complete.and(out.rows(&columns, rows.collect()))
+    checked.and(out.rows(&columns, rows.collect()))
 }
 
 async fn describe(ids: &[String], cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -143,7 +143,8 @@ fn until(found: &TransactionState) -> Option<String> {
 
 async fn producers(scopes: &[TopicScope], cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let partitions = cluster.resolve_scopes("", scopes).await?;
-    let rows = cluster.describe_producers(&partitions, None, false).await?;
+    let only_open = false;
+    let rows = cluster.describe_producers(&partitions, None, only_open).await?;
     let columns = [
         "topic",
         "partition",
@@ -156,8 +157,8 @@ async fn producers(scopes: &[TopicScope], cluster: &mut Cluster, out: &mut Out) 
         "since",
         "until",
     ];
-    let complete = check_resolved(&rows, cluster).await;
-    complete.and(out.rows(&columns, rows.iter().map(row).collect()))
+    let checked = check_resolved(&rows, cluster).await;
+    checked.and(out.rows(&columns, rows.iter().map(row).collect()))
 }
 
 /// Fails if an open transaction may be unknown only because its coordinator is down. It would look hanging,
@@ -196,7 +197,8 @@ async fn hanging(topics: &[String], cluster: &mut Cluster, out: &mut Out) -> Out
         named => named.to_vec(),
     };
     let partitions = cluster.partitions_of(&topics).await?;
-    let open = cluster.describe_producers(&partitions, None, true).await?;
+    let only_open = true;
+    let open = cluster.describe_producers(&partitions, None, only_open).await?;
     check_resolved(&open, cluster).await?;
     let rows = open.iter().filter(|found| found.is_hanging()).map(row).collect();
     let columns = [
@@ -220,7 +222,9 @@ async fn abort(
     let partition = scope.single_partition().ok_or_else(|| {
         Failure::Usage("expected exactly one partition, such as orders:0".to_owned())
     })?;
-    let open = cluster.describe_producers(std::slice::from_ref(&partition), None, true).await?;
+    let only_open = true;
+    let open =
+        cluster.describe_producers(std::slice::from_ref(&partition), None, only_open).await?;
     let found = open.iter().find(|found| found.producer.current_txn_start_offset == start_offset);
     let found = found.ok_or_else(|| {
         Failure::NotFound(format!(

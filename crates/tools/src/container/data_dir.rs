@@ -43,7 +43,7 @@ pub(super) fn complete(
 ) -> Vec<String> {
     let stored = stored_under_kafka();
     let mut vendors = vendor_dirs(settings, environment, &stored);
-    let others: Vec<_> = vendors.iter().chain(&stored).cloned().collect();
+    let known_dirs: Vec<_> = vendors.iter().chain(&stored).cloned().collect();
     if state(DEFAULT).is_mounted {
         vendors.retain(|dir| !dir.starts_with("/kafka/") || state(dir).is_writable);
     }
@@ -51,8 +51,9 @@ pub(super) fn complete(
     let is_bitnami = environment.is_bitnami || state(BITNAMI).is_mounted;
     let is_configured = !configured(settings).is_empty();
     if !is_configured {
-        let requested = requested.filter(|dir| !is_bitnami || state(first(dir)).has_data);
-        settings.insert("log.dirs".to_owned(), choose(requested, &vendors, state).to_owned());
+        // Bitnami's image keeps text logs in the requested directory, so that counts only if it already has data.
+        let candidate = requested.filter(|dir| !is_bitnami || state(first(dir)).has_data);
+        settings.insert("log.dirs".to_owned(), choose(candidate, &vendors, state).to_owned());
     }
     let dirs = configured(settings);
     let chosen = dirs.join(",");
@@ -75,7 +76,7 @@ pub(super) fn complete(
              that, move the data and set KAFKA_LOG_DIRS"
         ));
     }
-    if let Some(other) = others.iter().find(|dir| state(dir).has_data)
+    if let Some(other) = known_dirs.iter().find(|dir| state(dir).has_data)
         && !dirs.iter().any(|dir| state(dir).has_data)
     {
         notes.push(format!(
@@ -182,6 +183,7 @@ fn choose<'a>(
         // Users also mount their scripts on /kafka.
         let is_unrelated =
             !has_data && !is_writable && dir.starts_with("/kafka/") && Some(*dir) != requested;
+        // The lowest rank wins, and `false` sorts first.
         (!has_data, !is_mounted || is_unrelated, is_scratch, !is_preferred)
     };
     vendors.iter().map(String::as_str).chain(requested).min_by_key(rank).unwrap_or(DEFAULT)

@@ -48,18 +48,18 @@ const INTERNAL_REPLICAS: [&str; 5] = [
 pub(super) fn complete(settings: Settings, host_info: &HostInfo<'_>) -> (Settings, Vec<String>) {
     let mut draft = Draft { settings, notes: Vec::new() };
     draft.drop_empty();
-    draft.identity(host_info);
-    draft.or("process.roles", "broker,controller");
-    let old = draft.old_address();
-    draft.listeners(&old);
-    draft.advertised(&old);
-    draft.protocols();
-    draft.inter_broker();
-    let is_single_node = draft.quorum(host_info);
+    draft.choose_node_id(host_info);
+    draft.set_default("process.roles", "broker,controller");
+    let old = draft.take_old_address();
+    draft.complete_listeners(&old);
+    draft.complete_advertised(&old);
+    draft.complete_protocols();
+    draft.choose_inter_broker();
+    let is_single_node = draft.complete_quorum(host_info);
     if is_single_node {
-        draft.replicas();
+        draft.limit_replicas();
     }
-    draft.names_of_listeners();
+    draft.correct_listener_names();
     (draft.settings, draft.notes)
 }
 
@@ -99,6 +99,7 @@ struct Draft {
 struct OldAddress {
     host: String,
     port: Option<String>,
+    /// The advertised host, which may be empty, and port; `None` if neither is set.
     advertised: Option<(String, Option<String>)>,
 }
 
@@ -136,7 +137,7 @@ impl Draft {
     }
 
     /// Sets a key unless it is already set.
-    fn or(&mut self, key: &str, value: &str) {
+    fn set_default(&mut self, key: &str, value: &str) {
         self.settings.entry(key.to_owned()).or_insert_with(|| value.to_owned());
     }
 
@@ -154,7 +155,7 @@ impl Draft {
     }
 
     /// Chooses the node ID: the configured one, else the one in `meta.properties`, the only voter's, or 1.
-    fn identity(&mut self, host_info: &HostInfo<'_>) {
+    fn choose_node_id(&mut self, host_info: &HostInfo<'_>) {
         for key in ["node.id", "broker.id"] {
             if let Some(id) = self.settings.get_mut(key)
                 && let Some(ordinal) = ordinal(id)
@@ -177,7 +178,7 @@ impl Draft {
         self.set("node.id", id);
     }
 
-    fn old_address(&mut self) -> OldAddress {
+    fn take_old_address(&mut self) -> OldAddress {
         let mut take = |keys: &[&str]| {
             let taken: Vec<_> = keys.iter().filter_map(|key| self.settings.remove(*key)).collect();
             taken.into_iter().find(|value| !value.is_empty())
@@ -194,7 +195,7 @@ impl Draft {
     /// Defaults `listeners` to one per advertised listener, or else to one PLAINTEXT listener. A missing
     /// controller listener is added on localhost, because anyone who can reach it controls the cluster,
     /// unless other nodes need it.
-    fn listeners(&mut self, old: &OldAddress) {
+    fn complete_listeners(&mut self, old: &OldAddress) {
         let mut listeners = self.list("listeners");
         if listeners.is_empty() {
             let advertised = self.list("advertised.listeners");
@@ -211,7 +212,7 @@ impl Draft {
             let port = old.port.clone().unwrap_or_else(|| CLIENT_PORT.to_string());
             listeners.push(format!("PLAINTEXT://{}:{port}", old.host));
         }
-        self.or("controller.listener.names", "CONTROLLER");
+        self.set_default("controller.listener.names", "CONTROLLER");
         let names = self.list("controller.listener.names");
         let has_controller = listeners.iter().any(|text| is_of(&names, text));
         if let Some(name) = names.first()
@@ -252,7 +253,7 @@ impl Draft {
 
     /// Completes `advertised.listeners`. A listener on a wildcard address is advertised with an empty host by
     /// default, so that the broker gives each client the address that the client connected to.
-    fn advertised(&mut self, old: &OldAddress) {
+    fn complete_advertised(&mut self, old: &OldAddress) {
         let advertised = self.list("advertised.listeners");
         if !advertised.is_empty() {
             // Keep the first host: `hostname -i` prints one address per network of the container.
@@ -282,8 +283,8 @@ impl Draft {
 
     /// Maps a controller listener that has no security protocol to PLAINTEXT. If another listener uses TLS or
     /// SASL, only a controller listener on localhost is mapped; for any other, the user must choose.
-    fn protocols(&mut self) {
-        self.or("listener.security.protocol.map", PROTOCOLS);
+    fn complete_protocols(&mut self) {
+        self.set_default("listener.security.protocol.map", PROTOCOLS);
         let mut map = self.list("listener.security.protocol.map");
         let is_mapped = |name: &str| {
             let mut known = map.iter().filter_map(|pair| pair.rsplit_once(':'));
@@ -303,7 +304,7 @@ impl Draft {
     }
 
     /// Defaults the inter-broker listener to `PLAINTEXT`, as Kafka does, or else to the first listener.
-    fn inter_broker(&mut self) {
+    fn choose_inter_broker(&mut self) {
         let keys = ["inter.broker.listener.name", "security.inter.broker.protocol"];
         if keys.iter().any(|key| self.settings.contains_key(*key)) {
             return;
@@ -319,7 +320,7 @@ impl Draft {
 
     /// Defaults to a static quorum with this node as the only voter, as Kafka's images do. Returns whether
     /// the configuration names no other node.
-    fn quorum(&mut self, host_info: &HostInfo<'_>) -> bool {
+    fn complete_quorum(&mut self, host_info: &HostInfo<'_>) -> bool {
         let id = self.get("node.id").to_owned();
         let voters = self.list("controller.quorum.voters");
         let servers = self.list("controller.quorum.bootstrap.servers");
@@ -348,7 +349,7 @@ impl Draft {
     }
 
     /// Limits internal topics to one replica, or a single node would fail offset commits and transactions.
-    fn replicas(&mut self) {
+    fn limit_replicas(&mut self) {
         for key in INTERNAL_REPLICAS {
             let set = self.get(key).to_owned();
             if set.parse::<i16>().is_ok_and(|count| count > 1) {
@@ -356,13 +357,13 @@ impl Draft {
                     .push(format!("{key}={set}: using 1 because no other node is configured"));
                 self.set(key, "1");
             }
-            self.or(key, "1");
+            self.set_default(key, "1");
         }
     }
 
     /// Corrects the listener name in `listener.name.*` keys to its spelling in `listeners`. Converting a
     /// variable name to a key can turn the name's hyphens and underscores into dots.
-    fn names_of_listeners(&mut self) {
+    fn correct_listener_names(&mut self) {
         const PREFIX: &str = "listener.name.";
         let listeners = self.list("listeners");
         let names = listeners.iter().map(|text| Endpoint::parse(text).name.to_lowercase());

@@ -81,6 +81,7 @@ pub(crate) enum Command {
 }
 
 pub(crate) fn run(command: Command, started: Instant) -> Outcome {
+    // `Run` gives up its variables here, and continues as `None`.
     let (command, arguments) = match command {
         Command::Run { variables } => (None, variables),
         Command::Secrets { dir, hosts, bootstrap_server } => {
@@ -149,8 +150,9 @@ fn configuration(environment: &Environment) -> Outcome<String> {
     settings.extend(environment.values());
     resolve_addresses(&mut settings)?;
     quorum::complete(&mut settings, &quorum::first_voters(&environment.quorum)?)?;
-    let mut placement = data_dir::complete(&mut settings, environment, &data_dir::DirState::of);
-    placement.extend(data_dir::keep_broker_role(&mut settings, environment));
+    let mut placement_notes =
+        data_dir::complete(&mut settings, environment, &data_dir::DirState::of);
+    placement_notes.extend(data_dir::keep_broker_role(&mut settings, environment));
     if !data_dir::is_formatted(&settings) {
         environment.check_commands(&settings).map_err(Failure::Failed)?;
     }
@@ -160,14 +162,14 @@ fn configuration(environment: &Environment) -> Outcome<String> {
         && defaults::list(&settings, "process.roles") != ["broker"];
     let variable_id = if is_only_voter { None } else { environment.node_id };
     let host_info = HostInfo { node_id: stored_id.or(variable_id), is_local: &host::is_local };
-    let lacks_quorum = zookeeper::check(settings.clone(), environment)?;
+    let replaces_zookeeper = zookeeper::check(settings.clone(), environment)?;
     let (mut settings, mut notes) = complete(settings, &host_info);
     notes.extend(zookeeper::replace_authorizer(&mut settings, environment));
     check_id(&settings)
         .map_err(|message| Failure::Failed(with_variables(&message, environment)))?;
     let security_note =
         security::complete(&mut settings, &environment.security, &Folders::default())?;
-    for note in environment.notes.iter().chain(&security_note).chain(&placement) {
+    for note in environment.notes.iter().chain(&security_note).chain(&placement_notes) {
         println!("ottla: {note}");
     }
     for note in notes {
@@ -175,7 +177,7 @@ fn configuration(environment: &Environment) -> Outcome<String> {
     }
     let text =
         properties::render(settings.iter().map(|(key, value)| (key.as_str(), value.as_str())));
-    Ok(if lacks_quorum { text + zookeeper::MARKER } else { text })
+    Ok(if replaces_zookeeper { text + zookeeper::MARKER } else { text })
 }
 
 /// Resolves config provider placeholders, but only in the settings that defaults depend on. All other

@@ -15,8 +15,9 @@ use crate::time::show_duration;
 pub(super) fn status(status: &Status, by_partition: bool, out: &mut Out) -> Outcome {
     warn(&status.coverage.warnings);
     let printed = out.report(&json!(status), || {
-        let groups = status.partitions.chunk_by(|a, b| !by_partition && a.topic == b.topic);
-        let rows: Vec<_> = groups.clone().map(status_row).collect();
+        // Each row stands for one topic, or with `by_partition` for one partition.
+        let chunks = status.partitions.chunk_by(|a, b| !by_partition && a.topic == b.topic);
+        let rows: Vec<_> = chunks.clone().map(status_row).collect();
         let mut columns =
             vec!["topic", "partitions", "state", "lag_records", "lag_time", "group_offsets_age"];
         if by_partition {
@@ -28,9 +29,10 @@ pub(super) fn status(status: &Status, by_partition: bool, out: &mut Out) -> Outc
         if status.partitions.iter().any(|it| it.unstable_offsets > 0) {
             columns.push("unstable_offsets");
         }
-        let notes = groups.filter_map(|group| {
+        // A row's note is the message of the first of its worst partitions that have one.
+        let notes = chunks.filter_map(|chunk| {
             let it =
-                group.iter().filter(|it| it.message.is_some()).rev().max_by_key(|it| it.state)?;
+                chunk.iter().filter(|it| it.message.is_some()).rev().max_by_key(|it| it.state)?;
             let cause = it.cause.as_ref().map(|cause| format!(" ({cause})")).unwrap_or_default();
             Some(format!(
                 "{}-{} {}{cause}: {}",
@@ -46,6 +48,7 @@ pub(super) fn status(status: &Status, by_partition: bool, out: &mut Out) -> Outc
             notes.chain(left_out(&status.coverage, &status.excluded_topics)),
         )
     });
+    // States are ordered from best to worst, and each one after `Starting` fails the command.
     match status.partitions.iter().filter(|it| it.state > State::Starting).count() {
         0 => {
             status.coverage.require_all()?;

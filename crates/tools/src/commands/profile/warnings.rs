@@ -50,6 +50,8 @@ pub(super) fn warn_of_ineffective(profile: &str, all: &Properties, typed: &[(Str
         }
     }
     let protocol = all.first(&["security.protocol"]).unwrap_or("PLAINTEXT");
+    // A config provider's placeholder may stand for any protocol.
+    let is_placeholder = protocol.contains("${");
     for (key, _) in typed
         .iter()
         .filter(|(key, _)| !APPLIED.contains(&key.as_str()) && !is_registry_property(key))
@@ -61,12 +63,12 @@ pub(super) fn warn_of_ineffective(profile: &str, all: &Properties, typed: &[(Str
             continue;
         }
         match key.split('.').next().unwrap_or_default() {
-            "sasl" if !protocol.to_uppercase().contains("SASL") && !protocol.contains("${") => {
+            "sasl" if !protocol.to_uppercase().contains("SASL") && !is_placeholder => {
                 warn(format!(
                     "{key} has no effect with security.protocol={protocol}; use SASL_SSL or SASL_PLAINTEXT"
                 ));
             }
-            "ssl" if !protocol.to_uppercase().contains("SSL") && !protocol.contains("${") => {
+            "ssl" if !protocol.to_uppercase().contains("SSL") && !is_placeholder => {
                 warn(format!(
                     "{key} has no effect on brokers with security.protocol={protocol}; use SSL or SASL_SSL"
                 ));

@@ -82,9 +82,11 @@ impl<'a, 'b> Comparer<'a, 'b> {
             let leader = async |offsets| Ok(fetch_digest(cluster, partition, offsets).await?);
             self.agrees(&segment, offsets, leader).await
         };
-        Ok(settle(compared.await, true)?.unwrap_or(false))
+        let matches_if_deleted = true;
+        Ok(settle(compared.await, matches_if_deleted)?.unwrap_or(false))
     }
 
+    /// Compares the sample of an overlap. If that differs, its first batch shows whether the segments start alike.
     async fn agreement(&self, overlap: &Overlap) -> Result<Agreement, Stop> {
         let Overlap { ids: [left_id, right_id], offsets } = overlap;
         let left = self.open(*left_id).await?;
@@ -120,6 +122,7 @@ impl<'a, 'b> Comparer<'a, 'b> {
         Ok(true)
     }
 
+    /// The part of `offsets` to compare: its end, or all of it in a verifying scan.
     fn sample(&self, segment: &IndexedSegment, offsets: Range<i64>) -> Range<i64> {
         if self.scan.verifies { offsets } else { segment.tail(offsets) }
     }
@@ -158,6 +161,8 @@ impl From<Failure> for Stop {
     }
 }
 
+/// Gives a comparison with a deleted segment the result `if_deleted`. The inner error describes a corrupt object, and
+/// the outer one ends the command.
 fn settle<T>(result: Result<T, Stop>, if_deleted: T) -> Outcome<Result<T, String>> {
     match result {
         Ok(value) => Ok(Ok(value)),

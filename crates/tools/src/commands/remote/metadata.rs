@@ -67,17 +67,18 @@ impl MetadataTopic {
 
     /// Replays the records up to the current high watermarks.
     pub(super) async fn catch_up(&mut self, cluster: &mut Cluster) -> Outcome {
+        let is_first_read = !self.exists();
         let partitions = match cluster.partitions_of(&[TOPIC.to_owned()]).await {
-            Err(Failure::NotFound(_)) if !self.exists() => return Ok(()),
+            Err(Failure::NotFound(_)) if is_first_read => return Ok(()),
             partitions => partitions?,
         };
-        if !self.exists() {
+        if is_first_read {
             self.topic_id = until_known(cluster, async |c| c.topic(TOPIC).await).await?.topic_id;
         }
         let mut offsets = async |at| {
             until_known(cluster, async |c| c.list_offsets_at(&partitions, at).await).await
         };
-        if !self.exists() {
+        if is_first_read {
             self.positions = offsets(OffsetSpec::Earliest).await?;
             self.trimmed =
                 self.positions.iter().find(|(_, start)| **start > 0).map(|(it, _)| it.clone());

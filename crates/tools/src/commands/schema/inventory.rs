@@ -107,7 +107,8 @@ impl Inventory {
         self.versions.range(Slot::all_of(subject)).next().is_some()
     }
 
-    /// Adds the versions that `/schemas` omits, as Karapace does, and marks the soft-deleted ones, as only Confluent 8 does.
+    /// Completes what `/schemas` has listed of a subject: Karapace omits versions there, and only Confluent 8 marks the
+    /// soft-deleted ones.
     fn complete(&mut self, rest: &mut dyn Rest, subject: &str) -> Outcome {
         let mut live = BTreeSet::new();
         if self.is_alias(subject) {

@@ -32,6 +32,7 @@ pub(super) trait Rest {
         while items.len() < LIST_ITEMS_MAX {
             let target = format!("{path}{separator}offset={}&limit={limit}", items.len());
             let response = self.send("GET", &target, &Value::Null)?;
+            // The page may be too large for this client or for the registry, so the retry asks for a smaller one.
             if matches!(response.status, 413 | 422) && limit > 1 {
                 limit /= 10;
                 continue;
@@ -168,6 +169,7 @@ impl Rest for OfflineRegistry {
     }
 }
 
+/// Returns a function that tells whether [`PARSE_TIMEOUT`] has passed since this call.
 pub(super) fn parse_deadline() -> impl Fn() -> bool {
     let begun = Instant::now();
     move || begun.elapsed() > PARSE_TIMEOUT

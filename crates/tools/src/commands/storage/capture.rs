@@ -62,6 +62,7 @@ pub(super) fn capture(dirs: &[PathBuf]) -> Outcome<Vec<Log>> {
     let mut logs = Vec::new();
     let mut is_consistent = false;
     loop {
+        // The lengths from the previous round count only if no file has been added, removed or replaced since then.
         let has_changed = refresh(dirs, &mut logs)?;
         if is_consistent && !has_changed {
             renew_quorum_state(dirs, &mut logs)?;

@@ -119,12 +119,14 @@ async fn later_records(
     let mut trims = BTreeMap::<String, Vec<String>>::new();
     for (index, segments) in &topic.partitions {
         let end = ends.get(&(topic.name.as_str(), *index)).copied().unwrap_or(0);
+        // Of the segments that start below `end`, only the last is examined, because it may reach beyond the log.
         let from = segments.values().map(|it| it.start).filter(|start| *start < end).max();
         let examined = scan.examine(segments.values().filter(|it| Some(it.start) >= from)).await?;
         let later = examined
             .iter()
             .filter_map(Examined::intact)
             .filter(|it| it.end.0 >= end && !record.has_discarded(it));
+        // The value for `trim-prefix --offset`: the copy needs nothing of a partition without later records.
         let mut first_kept = "end".to_owned();
         if let Some(RemoteSegment { id, end: last, .. }) =
             later.max_by_key(|it| (it.event_time, it.end))

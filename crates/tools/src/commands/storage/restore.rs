@@ -183,6 +183,7 @@ fn recover(
     let node = BrokerId(manifest.node);
     let mut recovered = Recovered::default();
     let marker = Path::new(config.metadata_log_dir()).join(METADATA_LOG).join(INCOMPLETE_MARKER);
+    // `write` has put the marker into the metadata log, so a backup without that log has nothing to recover.
     if !marker.exists() {
         return Ok(recovered);
     }
@@ -213,6 +214,7 @@ fn recover(
                 "Unless the other nodes have their current data, run `ottla storage recover` before you start any.",
             );
         }
+        // A single node is the whole cluster, so it recovers alone.
         Ok(stopped) => {
             let report = stopped.report().with_deletion_delay(watch::delay_end(deletion_delay));
             let plan = report.and_then(|report| Plan::single_node(&report));

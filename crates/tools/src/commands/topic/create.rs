@@ -104,23 +104,24 @@ async fn check_all(topics: &[NewTopic<'_>], cluster: &mut Cluster) -> Outcome {
 }
 
 async fn create(new: &NewTopic<'_>, if_not_exists: bool, cluster: &mut Cluster) -> Outcome<Value> {
-    let (topic, made) = (new.name, cluster.create_topic_within_quota(new).await?);
-    let there = made.error_code == ErrorCode::TopicAlreadyExists as i16;
-    if !(there && if_not_exists) {
+    let topic = new.name;
+    let result = cluster.create_topic_within_quota(new).await?;
+    let exists = result.error_code == ErrorCode::TopicAlreadyExists as i16;
+    if !(exists && if_not_exists) {
         let what = format_args!("topic {topic}");
-        check(what, made.error_code, made.error_message.as_deref())?;
+        check(what, result.error_code, result.error_message.as_deref())?;
     }
-    let done = match (there, new.validate_only) {
+    let state = match (exists, new.validate_only) {
         (true, _) => "exists",
         (false, true) => "would be created",
         (false, false) => "created",
     };
     Ok(json!({
         "topic": topic,
-        "state": done,
-        "topic_id": made.topic_id.to_string(),
-        "partitions": made.num_partitions,
-        "replicas": made.replication_factor,
+        "state": state,
+        "topic_id": result.topic_id.to_string(),
+        "partitions": result.num_partitions,
+        "replicas": result.replication_factor,
     }))
 }
 

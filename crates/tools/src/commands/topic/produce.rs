@@ -245,11 +245,13 @@ impl Writer<'_> {
                 self.append(parsed, |why| Failure::Failed(format!("line {number}: {why}"))).await?;
             }
             if input.has_to_wait() {
-                let mut line = std::pin::pin!(input.await_line());
-                let flushed = self.producer.flush_until(self.cluster, line.as_mut()).await;
+                // `await_line` takes the input, and returns it once the next line has arrived.
+                let mut waiting = std::pin::pin!(input.await_line());
+                let flushed = self.producer.flush_until(self.cluster, waiting.as_mut()).await;
                 input = match self.report(flushed)? {
                     Some(input) => input?,
-                    None => line.await?,
+                    // The flush has finished before the line arrived.
+                    None => waiting.await?,
                 };
             }
             progress.add(taken);
@@ -271,6 +273,7 @@ impl Writer<'_> {
     ) -> Outcome {
         let Line { partition, mut record, .. } = parsed.map_err(&invalid)?;
         self.check_timestamp(record.timestamp);
+        // The warning of a mistyped timestamp already mentions the retention.
         if !self.has_warned_of_time {
             self.expiry.check(&self.args.topic, record.timestamp, self.cluster).await;
         }

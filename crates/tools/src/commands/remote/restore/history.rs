@@ -66,6 +66,7 @@ impl fmt::Display for Choice {
 }
 
 /// Plans the log of a new partition. Without a choice, it ends with the highest leader epoch, as after an election.
+/// The inner error describes a conflict, which rejects only this topic.
 pub(super) async fn plan<'a>(
     restore: &Restore<'_>,
     scan: &Scan<'a>,
@@ -79,6 +80,7 @@ pub(super) async fn plan<'a>(
     let named = Choice::segments(choices);
     let mut all = Candidates { scan, source, examined, expected };
     let stored = all.examined.iter().map(|it| it.stored);
+    // The last segment of this partition that `--history` names.
     let chosen =
         stored.filter(|it| named.contains(&it.id)).max_by_key(|it| it.start).map(|it| it.id);
     if chosen.is_none() {
@@ -87,6 +89,7 @@ pub(super) async fn plan<'a>(
             Some(conflict) if !choices.contains(&Choice::Latest) => {
                 return Ok(Err(format!("{conflict}. {}", all.offers())));
             }
+            // `--history latest` resolves the conflict.
             Some(_) => {}
         }
     }
@@ -95,8 +98,9 @@ pub(super) async fn plan<'a>(
     let leader_epoch_max =
         described.chain(source.offsets(index).map(|it| it.leader_epoch)).max().unwrap_or(0);
     let latest = source.latest(all.intact()).map(|it| it.id);
-    let is_older = chosen.is_some() && chosen != latest;
-    if is_older {
+    let is_older_history = chosen.is_some() && chosen != latest;
+    if is_older_history {
+        // The catalog's offsets belong to the latest history.
         all.expected = Expected::default();
     }
     let (head, members) = match all.follow(chosen.or(latest), &named).await? {
@@ -116,7 +120,7 @@ pub(super) async fn plan<'a>(
     }
     let mut chain = Chain { leader_epoch_max, ..Chain::plan(kept, head, &all.expected) };
     chain.findings.notes.extend(describe_unattached(ignored.iter().filter_map(Examined::intact)));
-    if is_older {
+    if is_older_history {
         chain
             .findings
             .notes
@@ -210,7 +214,8 @@ impl Candidates<'_, '_> {
 }
 
 /// Removes the stored segments that belong to another history than a running partition's. That needs a choice too,
-/// because only the order of the uploads may link a segment to the leader's log. Describes the removed ones.
+/// because only the order of the uploads may link a segment to the leader's log. Describes the removed ones, if any.
+/// The inner error describes a conflict that `--history` does not resolve.
 pub(super) async fn retain_own<'a>(
     args: &Args,
     cluster: &mut Cluster,
@@ -224,6 +229,7 @@ pub(super) async fn retain_own<'a>(
         Err(cause) => return Ok(Err(format!("{cause}; --verify excludes corrupt segments"))),
     };
     let mut conflict = histories.conflict();
+    // The segments that contradict the leader's local log, or a segment that the cluster has recorded as finished.
     let mut foreign = BTreeSet::new();
     for claim in live.claims().filter(|it| live.known.get(it.segment.id).is_none()) {
         let local = claim.offsets.start.max(live.leader.local_start)

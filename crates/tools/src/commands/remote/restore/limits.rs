@@ -20,10 +20,13 @@ pub(super) async fn check(
     let mut violations = Vec::new();
     for source in selected {
         let name = restore.args.name.as_deref().unwrap_or(source.name);
-        let probe = match LiveTopic::by_name(cluster, name).await?.map(|topic| topic.restore) {
+        let probe = match LiveTopic::by_name(cluster, name).await? {
             None => name.to_owned(),
             // The name is taken until the read-only topic is deleted.
-            Some(Some(RestoreState::ReadOnly)) => format!("{name:.200}-{}", source.id),
+            Some(LiveTopic { restore: Some(RestoreState::ReadOnly), .. }) => {
+                format!("{name:.200}-{}", source.id)
+            }
+            // The restore creates no topic in place of any other existing one.
             Some(_) => continue,
         };
         let topic = NewTopic {

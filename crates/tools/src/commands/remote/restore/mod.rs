@@ -158,6 +158,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let ids = selected.iter().map(|it| it.id).filter(|id| existing.all.contains(id));
     let contested = ids.filter(|id| bucket.is_contested(brokers.store_id, *id)).collect();
     let metadata = MetadataTopic::read(cluster, bucket).await?;
+    // With a limited retention, the metadata topic is expected to lose its first records.
     if bucket.config.metadata_topic.retention_ms.is_none_or(|ms| ms <= 0) {
         metadata.check_complete()?;
     }

@@ -38,6 +38,8 @@ pub(super) struct Watch {
 }
 
 impl Watch {
+    /// Waits and lists the store again, unless an earlier topic has done so. The caller stores the result in
+    /// `restore.watch`.
     async fn once(restore: &mut Restore<'_>, source: &TopicRecord<'_>) -> Outcome<Self> {
         if let Some(watch) = restore.watch.take() {
             return Ok(watch);
@@ -72,6 +74,7 @@ pub(super) async fn running_owner(
     let args = restore.args;
     let own = restore.brokers.store_id;
     let source = &plan.source;
+    // An owner may keep running if it is this cluster, or if `--fence-running-cluster` names it.
     let is_exempt = |bucket: &Bucket, owner: Option<Uuid>| {
         let named = args.fence_running_cluster.as_deref();
         match owner {
@@ -82,8 +85,11 @@ pub(super) async fn running_owner(
         }
     };
     let is_fenced = own.is_some_and(|id| restore.bucket.catalog.has_transferred(id, source.id));
-    let is_taken = plan.is_resumed() && !is_fenced && source.owner().is_none();
-    if !args.take_ownership || is_taken || is_exempt(restore.bucket, source.describer()) {
+    let is_taken_by_earlier_run = plan.is_resumed() && !is_fenced && source.owner().is_none();
+    if !args.take_ownership
+        || is_taken_by_earlier_run
+        || is_exempt(restore.bucket, source.describer())
+    {
         return Ok(None);
     }
     let blind_spot = watch::blind_spot(restore.interval_of(source));
@@ -108,9 +114,10 @@ pub(super) async fn running_owner(
 
 /// Checks once, before the first change, that the store accepts the writes of a fence.
 pub(super) async fn try_conditions(restore: &mut Restore<'_>, source: &TopicRecord<'_>) -> Outcome {
-    if std::mem::replace(&mut restore.has_tried_conditions, true) {
+    if restore.has_tried_conditions {
         return Ok(());
     }
+    restore.has_tried_conditions = true;
     let found = restore.bucket.try_conditions(source.describer()).await?;
     let Some(finding) = found.warning(&restore.bucket.location()) else { return Ok(()) };
     if found == Conditions::Missing {
@@ -184,6 +191,7 @@ pub(super) async fn confirm(
     if let Some(own) = fence_others(restore, cluster, topic_id).await? {
         bucket.update_identity(own, |identity| {
             is_owner = identity.owns(topic_id);
+            // This call only reads the identity.
             false
         })?;
     }

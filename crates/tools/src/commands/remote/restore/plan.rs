@@ -43,10 +43,11 @@ impl<'a> Plan<'a> {
     ) -> Outcome<Option<Self>> {
         let args = restore.args;
         let pending = existing.as_ref().filter(|topic| topic.id == source.id);
-        let known = source.partition_count();
-        let partitions = pending.map(|topic| topic.partitions).or(args.partitions).unwrap_or(known);
-        if !(known..=PARTITIONS_MAX).contains(&partitions) {
-            report.reject(format!("it cannot have {partitions} partition(s): the store has {known}, and the limit is {PARTITIONS_MAX}"));
+        let stored_count = source.partition_count();
+        let partitions =
+            pending.map(|topic| topic.partitions).or(args.partitions).unwrap_or(stored_count);
+        if !(stored_count..=PARTITIONS_MAX).contains(&partitions) {
+            report.reject(format!("it cannot have {partitions} partition(s): the store has {stored_count}, and the limit is {PARTITIONS_MAX}"));
             return Ok(None);
         }
         let planned = chains(restore, &source, partitions, pending.is_some()).await?;
@@ -295,6 +296,8 @@ pub(super) fn replicas(restore: &Restore<'_>, cluster: &Cluster, source: &TopicR
     })
 }
 
+/// The values from which the restored topic continues. They exceed the known ones by margins, because the original
+/// cluster may have used higher ones than the store shows.
 fn continuation(id: Uuid, source: &TopicRecord<'_>, chains: &[Chain<'_>]) -> RestoredTopic {
     let defined = source.definition.map_or(0, |topic| topic.leader_epoch);
     let epoch = chains.iter().map(|chain| chain.leader_epoch_max).fold(defined, i32::max);

@@ -25,13 +25,18 @@ pub(super) fn restored(
     set("cleanup.policy", policy.unwrap_or("delete"));
     let is_copy_disabled =
         source.setting("remote.log.copy.disable").is_some_and(|it| it.eq_ignore_ascii_case("true"));
-    for (total, unknown) in [("retention.ms", LOCAL_RETENTION_MS), ("retention.bytes", AS_TOTAL)] {
+    for (total, local_if_unknown) in
+        [("retention.ms", LOCAL_RETENTION_MS), ("retention.bytes", AS_TOTAL)]
+    {
         let local = format!("local.{total}");
-        let mut effective = own_local(source, total).or(source.setting(total)).unwrap_or(unknown);
+        let mut effective =
+            own_local(source, total).or(source.setting(total)).unwrap_or(local_if_unknown);
         let follows_override = source.definition.is_some()
             && own_local(source, total).is_none()
             && is_limited_by(overrides, total);
-        if is_copy_disabled || effective.starts_with('-') || follows_override {
+        let is_unlimited = effective.starts_with('-');
+        // `remote.log.copy.disable` requires the local retention to equal the total retention.
+        if is_copy_disabled || is_unlimited || follows_override {
             effective = AS_TOTAL;
         }
         set(&local, effective);

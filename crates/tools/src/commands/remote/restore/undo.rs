@@ -50,6 +50,8 @@ impl Descriptions {
 }
 
 impl Successors {
+    /// Waits for the new owners' descriptions, unless an earlier topic has done so. The caller stores the result in
+    /// `restore.successors`.
     async fn once(restore: &mut Restore<'_>, source: &TopicRecord<'_>) -> Outcome<Self> {
         if let Some(successors) = restore.successors.take() {
             return Ok(successors);
@@ -103,6 +105,7 @@ pub(super) async fn take_back(
         ));
     } else if let Some(objection) = objection(restore, cluster, &successors, source, own).await? {
         report.reject(objection);
+        // With --allow-incomplete, the undo goes on, and the objection stays in the report as a problem.
         report.is_rejected = !restore.args.allow_incomplete;
     }
     restore.successors = Some(successors);

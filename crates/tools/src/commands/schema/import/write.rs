@@ -27,6 +27,12 @@ pub(super) struct Applied<'a> {
     pub(super) rejected: Vec<(Step<'a>, String)>,
 }
 
+/// A registry's response to one step. Unlike a [`Failure`], a rejection lets the import continue.
+enum Verdict {
+    Accepted,
+    Rejected(String),
+}
+
 pub(super) struct Writer<'a> {
     pub(super) rest: &'a mut dyn Rest,
     /// The registry before the first step.
@@ -83,8 +89,8 @@ impl Writer<'_> {
         applied: &mut Applied<'s>,
     ) -> Outcome {
         let result = match self.set_mode(scope, Some(IMPORT)) {
-            Ok(None) => self.send_all(batch, applied),
-            Ok(Some(reason)) => {
+            Ok(Verdict::Accepted) => self.send_all(batch, applied),
+            Ok(Verdict::Rejected(reason)) => {
                 applied.rejected.extend(batch.iter().map(|step| (*step, reason.clone())));
                 return Ok(());
             }
@@ -93,8 +99,10 @@ impl Writer<'_> {
             Err(failure) => Err(failure),
         };
         let restored = self.set_mode(scope, self.before.mode(scope).filter(|mode| *mode != IMPORT));
-        let restored = restored
-            .and_then(|rejection| rejection.map_or(Ok(()), |reason| Err(Failure::Failed(reason))));
+        let restored = restored.and_then(|verdict| match verdict {
+            Verdict::Accepted => Ok(()),
+            Verdict::Rejected(reason) => Err(Failure::Failed(reason)),
+        });
         if restored.is_err() {
             print_error(format_args!(
                 "ottla: {} may stay in IMPORT mode until you repeat the import",
@@ -107,59 +115,62 @@ impl Writer<'_> {
     fn send_all<'s>(&mut self, batch: &[Step<'s>], applied: &mut Applied<'s>) -> Outcome {
         for step in batch {
             match self.send(step)? {
-                None => applied.done.push(*step),
-                Some(reason) => applied.rejected.push((*step, reason)),
+                Verdict::Accepted => applied.done.push(*step),
+                Verdict::Rejected(reason) => applied.rejected.push((*step, reason)),
             }
         }
         Ok(())
     }
 
-    /// Returns the reason if the registry rejects the step.
-    fn send(&mut self, step: &Step<'_>) -> Outcome<Option<String>> {
+    fn send(&mut self, step: &Step<'_>) -> Outcome<Verdict> {
         match *step {
             Step::Register(slot, version) => {
                 let target = format!("{}/versions?force={}", path(&slot.subject), self.force);
                 let body = version.with_id_and("version", slot.number.into());
-                match rejection(self.rest.send("POST", &target, &body)?)? {
-                    None if version.is_deleted => self.soft_delete(slot),
-                    reason => Ok(reason.map(|reason| reason.replace("force=true", "--force"))),
+                match verdict_of(self.rest.send("POST", &target, &body)?)? {
+                    Verdict::Accepted if version.is_deleted => self.soft_delete(slot),
+                    Verdict::Accepted => Ok(Verdict::Accepted),
+                    Verdict::Rejected(reason) => {
+                        Ok(Verdict::Rejected(reason.replace("force=true", "--force")))
+                    }
                 }
             }
             Step::SoftDelete(slot) => self.soft_delete(slot),
-            Step::Config(scope, config) => rejection(self.rest.send(
+            Step::Config(scope, config) => verdict_of(self.rest.send(
                 "PUT",
                 &setting_path("config", scope),
                 &config_request(config.clone()),
             )?),
-            Step::Reserve(context, id) => rejection(reserve_ids(self.rest, context, id)?),
+            Step::Reserve(context, id) => verdict_of(reserve_ids(self.rest, context, id)?),
             Step::Mode(scope, mode) => self.set_mode(scope, mode),
         }
     }
 
-    fn soft_delete(&mut self, slot: &Slot) -> Outcome<Option<String>> {
+    fn soft_delete(&mut self, slot: &Slot) -> Outcome<Verdict> {
         let response = self.rest.send("DELETE", &slot.path(), &Value::Null)?;
         let is_retry =
             response.body.get("error_code").is_some_and(|code| *code == VERSION_SOFT_DELETED);
-        if is_retry { Ok(None) } else { rejection(response) }
+        if is_retry { Ok(Verdict::Accepted) } else { verdict_of(response) }
     }
 
-    fn set_mode(&mut self, scope: &str, mode: Option<&str>) -> Outcome<Option<String>> {
+    /// Sets the scope's own mode, or with `None` removes it.
+    fn set_mode(&mut self, scope: &str, mode: Option<&str>) -> Outcome<Verdict> {
         let target = setting_path("mode", scope);
         if mode.is_some() {
             // Without `force`, entering IMPORT permanently deletes the soft-deleted versions.
-            return rejection(self.rest.send(
+            return verdict_of(self.rest.send(
                 "PUT",
                 &format!("{target}?force=true"),
                 &json!({"mode": mode}),
             )?);
         }
         let response = self.rest.send("DELETE", &target, &Value::Null)?;
-        if response.status == 404 { Ok(None) } else { rejection(response) }
+        if response.status == 404 { Ok(Verdict::Accepted) } else { verdict_of(response) }
     }
 }
 
 /// Fails if further requests would fare no better.
-fn rejection(response: Response) -> Outcome<Option<String>> {
+fn verdict_of(response: Response) -> Outcome<Verdict> {
     match response.status {
         403 => Err(Failure::Access(format!(
             "the destination registry denied the import: {}",
@@ -168,7 +179,7 @@ fn rejection(response: Response) -> Outcome<Option<String>> {
         405 => Err(Failure::Access(
             "the destination registry does not support imports; check --registry".to_owned(),
         )),
-        400.. => Ok(Some(response.message())),
-        _ => response.required().map(|_| None),
+        400.. => Ok(Verdict::Rejected(response.message())),
+        _ => response.required().map(|_| Verdict::Accepted),
     }
 }

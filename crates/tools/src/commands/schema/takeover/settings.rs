@@ -13,11 +13,12 @@ use crate::commands::schema::inventory::{
 use crate::failure::Outcome;
 
 impl Pair<'_> {
+    /// Compares the server's default level with the old registry's level in the contexts for which the topic sets none.
     /// Also adopts the old registry's level, so that later checks do not repeat the difference.
     pub(super) fn default_level(&mut self, server: &ServerSettings) -> Outcome<Check> {
         let own = server.get(DEFAULT_LEVEL);
         let mut wanted = None;
-        // A context then has an empty level unless the topic sets one.
+        // Without a default, an empty level reveals a context for which the topic sets none.
         self.new.default_level.clear();
         for (scope, config) in self.served.configs.iter().filter(|(scope, _)| is_context(scope)) {
             let stored = setting(self.new, "config", scope, true)?.unwrap_or_default();

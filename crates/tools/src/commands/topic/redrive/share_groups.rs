@@ -50,6 +50,8 @@ impl ShareGroups {
         })
     }
 
+    /// Returns the offset from which the group has finished no record: 0 if it has no progress in the partition, and
+    /// `None` without evidence.
     async fn unfinished_start(
         &mut self,
         group: &str,

@@ -76,16 +76,16 @@ impl Transfer<'_> {
             .rate
             .map_or(CHUNK_MAX, |rate| (rate as usize / CHUNKS_PER_SECOND).clamp(1, CHUNK_MAX));
         let mut reader = Progress::reader(partition, offsets);
-        let mut previous = offsets.start - 1;
+        let mut last_handled = offsets.start - 1;
         while self.report.left() > 0
             && let Some(letters) = reader.next(self.cluster).await?
         {
             warn_of_deleted(partition, std::mem::take(&mut reader.deleted));
             for chunk in letters.chunks(chunk_len) {
                 (&mut self.signal).now_or_never().transpose()?;
-                let written = self.report.written;
+                let written_before = self.report.written;
                 if let Some(Stop { offset, problem }) =
-                    self.transfer_chunk(partition, chunk, &mut previous).await
+                    self.transfer_chunk(partition, chunk, &mut last_handled).await
                 {
                     let committed = self.commit(partition, offset).await;
                     match problem {
@@ -103,7 +103,7 @@ impl Transfer<'_> {
                     }
                     return committed;
                 }
-                let has_written = self.report.written > written;
+                let has_written = self.report.written > written_before;
                 if has_written && let Some(last) = chunk.last() {
                     self.commit(partition, last.offset.0 + 1).await?;
                 }
@@ -122,12 +122,12 @@ impl Transfer<'_> {
         }
     }
 
-    /// `previous` is the offset of the last dead letter that was handled.
+    /// Returns `None` if it has handled all `letters`. Advances `last_handled` to the offset of each handled one.
     async fn transfer_chunk(
         &mut self,
         partition: &TopicPartition,
         letters: &[Record<'static>],
-        previous: &mut i64,
+        last_handled: &mut i64,
     ) -> Option<Stop> {
         let mut originals = Originals::default();
         let choices = self.choose(partition, letters, &mut originals);
@@ -151,8 +151,8 @@ impl Transfer<'_> {
             }
         }
         if let Some(writer) = &mut self.writer
-            && let (count, Err(failure)) = writer.write(&outgoing, self.cluster).await
-            && let Some(unwritten) = outgoing.get(count)
+            && let (acknowledged, Err(failure)) = writer.write(&outgoing, self.cluster).await
+            && let Some(unwritten) = outgoing.get(acknowledged)
         {
             stop = Some(Stop {
                 offset: unwritten.source_offset,
@@ -162,9 +162,9 @@ impl Transfer<'_> {
         let end = stop.as_ref().map_or(i64::MAX, |stop| stop.offset);
         for (offset, fate) in fates.into_iter().filter(|(offset, _)| *offset < end) {
             if matches!(fate, Fate::Written(_)) {
-                self.progress.add_written(partition, offset, *previous);
+                self.progress.add_written(partition, offset, *last_handled);
             }
-            *previous = offset;
+            *last_handled = offset;
             self.report.count(partition, offset, &fate);
         }
         stop
@@ -247,7 +247,8 @@ impl Transfer<'_> {
             Choice::Undecided(origin) => (Some(origin), true),
         };
         let origin = origin.as_ref();
-        if self.writer.is_none()
+        let is_dry_run = self.writer.is_none();
+        if is_dry_run
             && self.args.confirm.is_empty()
             && origin.is_some_and(|it| self.topics.is_unconfirmed(&it.topic))
         {

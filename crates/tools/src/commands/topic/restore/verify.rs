@@ -62,9 +62,10 @@ impl Backup {
             let (path, mut found) = (segment(&partition), Contents::default());
             let marks = marks.remove(&partition).unwrap_or_default();
             let defect = if !listing.files.contains_key(&path) {
-                let is_named =
+                // `Listing::compare` has already reported a missing file that has a checksum.
+                let is_reported =
                     manifest.files.as_ref().is_some_and(|files| files.contains_key(&path));
-                (!is_named).then(|| "is missing".to_owned())
+                (!is_reported).then(|| "is missing".to_owned())
             } else if let Err(why) = found.scan(&from.join(&path), marks) {
                 Some(format!("is corrupt after {} of {expected} record(s): {why}", found.records))
             } else {
