@@ -254,8 +254,10 @@ impl Stop {
             Cause::CompactionPassed => {
                 format!("{again}; {skip}, after which deleted keys may remain")
             }
-            Cause::NoCheckpoint => format!("{again}; {skip}, which accepts the mirrored records \
-                without validation"),
+            Cause::NoCheckpoint => format!(
+                "{again}; {skip}, which accepts the mirrored records \
+                without validation"
+            ),
             Cause::SourceTruncated | Cause::TopicRecreated => format!("{again}; {keep}"),
             Cause::TopicDeleted => {
                 format!("{keep}; to delete the copy and its records, run {delete}")

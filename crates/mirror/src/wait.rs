@@ -138,7 +138,9 @@ impl Waiter<'_> {
         let mut listing = Listing::read(self.source, query).await;
         match listing.failures.pop() {
             Some(failure) if failure.code() == Some(ErrorCode::UnstableOffsetCommit) => {
-                return Ok(Err(format!("{failure}; wait for its transaction on the source to end")));
+                return Ok(Err(format!(
+                    "{failure}; wait for its transaction on the source to end"
+                )));
             }
             Some(failure) => return Err(failure),
             None => {}

@@ -166,8 +166,10 @@ impl Environment {
         let is_user_password =
             |name: &&String| name.contains("_PASSWORD") && !name.contains("CERTIFICATE");
         if has_jaas_file && let Some(name) = read.security.0.keys().find(is_user_password) {
-            read.notes.push(format!("{name}: the users from environment variables replace the PLAIN users of the JAAS \
-                file; list the file's users in KAFKA_CLIENT_USERS too"));
+            read.notes.push(format!(
+                "{name}: the users from environment variables replace the PLAIN users of the JAAS \
+                file; list the file's users in KAFKA_CLIENT_USERS too"
+            ));
         }
         read
     }

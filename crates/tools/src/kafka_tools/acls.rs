@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_schema::acl_check;
 use ottla_protocol::Uuid;
+use ottla_schema::acl_check;
 use ottla_security::acl::CLUSTER_NAME;
 use ottla_security::{ANY, Acl, Filter, MATCH, Operation, PatternType, Permission, ResourceType};
 
@@ -244,7 +244,9 @@ fn confirm(question: &str, out: &mut Out) -> Outcome<bool> {
     out.flush()?;
     let mut response = String::new();
     match std::io::stdin().read_line(&mut response) {
-        Ok(0) => Err(failed("failed to read a confirmation, so these ACLs were not removed; add --force")),
+        Ok(0) => Err(failed(
+            "failed to read a confirmation, so these ACLs were not removed; add --force",
+        )),
         Ok(_) => Ok(response.trim().eq_ignore_ascii_case("y")),
         Err(error) => Err(failed(format!("standard input: {error}"))),
     }

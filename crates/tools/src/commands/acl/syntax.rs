@@ -1,7 +1,7 @@
 //! Converts between ACLs and the `USER OPERATION TYPE NAME` syntax of `ottla acl`.
 
-use ottla_schema::acl_check;
 use ottla_protocol::Uuid;
+use ottla_schema::acl_check;
 use ottla_security::acl::{CLUSTER_NAME, EVERY_NAME};
 use ottla_security::{Acl, Operation, PatternType, Permission, ResourceType};
 use serde_json::{Value, json};

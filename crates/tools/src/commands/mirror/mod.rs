@@ -18,7 +18,8 @@ use crate::shared::common::{Common, with_cluster};
 use crate::shared::servers;
 use crate::time::{now_millis, show_millis};
 
-const EXAMPLES: &str = "The options -b, -C and --profile select the destination, which must be Ottla. The source is
+const EXAMPLES: &str =
+    "The options -b, -C and --profile select the destination, which must be Ottla. The source is
 only read. A mirror topic has the source's committed records at the same offsets, and rejects
 producers until it is promoted.
 

@@ -75,9 +75,10 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         ["topic", "id", "partition", "segments", "size", "reason", "state", "kept_because"];
     let mut printed = out.rows(&columns, rows(&strays, args.execute));
     if !args.execute && strays.iter().any(|stray| stray.protection.is_none()) {
-        printed = printed
-            .and(out.note("\nNothing was deleted: add --delete TOPIC_ID and --execute to delete \
-                segments."));
+        printed = printed.and(out.note(
+            "\nNothing was deleted: add --delete TOPIC_ID and --execute to delete \
+                segments.",
+        ));
     }
     let kept: BTreeSet<_> = strays.iter().filter_map(|stray| stray.protection).collect();
     if args.execute && !kept.is_empty() {
@@ -86,9 +87,13 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             Vec::from_iter(kept).join("; ")
         )));
     }
-    require_none(&bucket.damage, "failed to check whether other clusters use these \
-        segments", "restore the object")
-        .and(printed)
+    require_none(
+        &bucket.damage,
+        "failed to check whether other clusters use these \
+        segments",
+        "restore the object",
+    )
+    .and(printed)
 }
 
 /// Fails unless the store is the cluster's, and all that could protect a segment was read.
