@@ -60,7 +60,7 @@ impl Assessment {
             cause::UNDER_REPLICATED,
         ]) {
             // A replica that lags on a working node has a cause of its own. So every node must have failed:
-            // `None` sorts first, and otherwise the earliest failure is the explanation.
+            // `None` sorts first, and otherwise the failure that is listed first is the explanation.
             effect.nodes.iter().map(failure_of).min().flatten()
         } else if effect.cause == "in-sync-replicas" {
             let below = find(&|it| it.is(&[cause::UNDER_MIN_ISR]))?;

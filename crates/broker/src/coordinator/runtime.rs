@@ -644,9 +644,9 @@ impl<M: Machine> Active<M> {
     ) -> Effects<M> {
         let mut flush = false;
         let mut append_error = None;
-        let mut has_records = !output.records.is_empty();
+        let mut must_append = !output.records.is_empty();
         for _ in 0..APPENDS_PER_STEP_MAX {
-            if !has_records {
+            if !must_append {
                 break;
             }
             let options =
@@ -654,7 +654,7 @@ impl<M: Machine> Active<M> {
             match shard_log::append(partition, &output, options, guard, now) {
                 Ok(outcome) => {
                     flush = outcome.flush;
-                    has_records = false;
+                    must_append = false;
                     self.replay(partition, &output, outcome.appended.base_offset);
                 }
                 Err(error) => {
@@ -665,7 +665,7 @@ impl<M: Machine> Active<M> {
                         tracing::warn!(partition = %partition.name, "failed to append coordinator records: {error}");
                     }
                     output = self.machine.append_failed(output, ErrorCode::from(&error), now);
-                    has_records = !output.records.is_empty();
+                    must_append = !output.records.is_empty();
                     append_error = Some(error);
                 }
             }

@@ -111,7 +111,7 @@ impl LogManager {
                 return result;
             }
         }
-        // The batch exceeds the inline budget. Validate it under the real limit, off the network threads.
+        // The batch may exceed the inline budget. Validate it under the real limit, off the network threads.
         let mut result = Err(ProduceError::NoBatch.into());
         self.ctx.runtime.run_blocking(&mut || result = validate_batch(bytes, rules, now));
         result

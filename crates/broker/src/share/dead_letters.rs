@@ -340,7 +340,7 @@ impl SharePartitionManager {
                 unusable.insert(shortened(&group).into_owned());
             }
         }
-        // Only the issues raised above have a count of 0. One that counts failed writes outlasts its cause.
+        // Only the issues raised above have a count of 0. This check leaves the others alone.
         self.deps.health.resolve(now, |issue| {
             issue.cause == NodeCause::DeadLetters
                 && issue.count == 0

@@ -118,8 +118,8 @@ impl Copier {
             }
         };
         let needs_ends = !listing.offsets.is_empty() || self.waiting.is_some();
-        let is_promoted = |name: &str| shared.topics.borrow().get(name) == Some(&None);
-        layout.topics.retain(|name, _| needs_ends && !is_promoted(name));
+        let has_begun_promotion = |name: &str| shared.topics.borrow().get(name) == Some(&None);
+        layout.topics.retain(|name, _| needs_ends && !has_begun_promotion(name));
         let found = offsets::list(source, layout.partitions(), Bound::HighWatermark).await;
         let mut ends = BTreeMap::new();
         for (name, _) in layout.partitions() {

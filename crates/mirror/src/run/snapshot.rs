@@ -100,7 +100,7 @@ impl Snapshot {
             let rejection = shared.rejected.borrow().get(&name.topic).cloned();
             return Some(rejection.map_or(Hold::Lag, Hold::Rejected));
         };
-        // A promoted topic holds no offsets back.
+        // A topic whose promotion has begun holds no offsets back.
         let topic = topic.as_ref()?;
         if let Err(stop) = topic.origin.find(&self.layout, &name.topic) {
             return Some(Hold::Stopped(stop.cause));

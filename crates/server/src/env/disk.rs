@@ -307,7 +307,7 @@ impl Disk for RealDisk {
             return Ok(false);
         };
         let threshold = (syncs as u64).saturating_mul(BYTES_PER_SYNC).min(BYTES_OF_OTHERS_MAX);
-        // A `syncs` of `usize::MAX` means that the caller cannot fall back to individual fsyncs.
+        // A `syncs` of `usize::MAX` asks for `syncfs` whatever it costs.
         let of_others = self.unsynced_of_others();
         if syncs < usize::MAX && of_others > threshold {
             return Ok(false);

@@ -142,7 +142,7 @@ impl Request {
         let (stored, restored) = (end - start, self.extent().len() as u64);
         let bytes = match &self.target {
             Target::Manifest => ENTRY_BYTES,
-            // The downloaded bytes, and the decoded entries, which are up to twice as large.
+            // The downloaded bytes, and the decoded entries, which are twice as large for the offset index.
             Target::Index(..) => 3 * stored,
             Target::Block(manifest, _) if !manifest.chunks.is_compressed() => stored,
             Target::Block(..) | Target::Whole => stored + restored,

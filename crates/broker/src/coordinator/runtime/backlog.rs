@@ -268,8 +268,8 @@ impl<M: Coordinator> Shard<M> {
             drop(queue);
             let unprepared = waiting
                 .and_then(|waiting| self.prepare_and_handle(coordinators, waiting, &mut turn));
-            let needs_another_slice = self.backlog.requeue(unprepared, &turn);
-            if needs_another_slice {
+            let has_scheduled_slice = self.backlog.requeue(unprepared, &turn);
+            if has_scheduled_slice {
                 // Other jobs get the thread between two slices.
                 break;
             }
