@@ -218,7 +218,7 @@ mod tests {
             "# HELP process_cpu_seconds_total CPU time used, in seconds.\n\
              # TYPE process_cpu_seconds_total counter\n\
              process_cpu_seconds_total 1\n\
-             # HELP kafka_log_log_size Size of a partition's log, in bytes.\n\
+             # HELP kafka_log_log_size Size of the log of a partition that this broker leads, in bytes.\n\
              # TYPE kafka_log_log_size gauge\n\
              kafka_log_log_size{topic=\"say \\\"hi\\\"\\\\\",partition=\"2\"} 0.5\n"
         );
