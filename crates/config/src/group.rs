@@ -6,7 +6,7 @@ use crate::def::KeyDef;
 use crate::error::ConfigError;
 use crate::key::Key;
 use crate::keys::{self, Kind};
-use crate::value::{Value, duration_ms};
+use crate::value::{Value, duration_ms, trim};
 
 /// Where a share group starts in a partition it has no state for (KIP-932, KIP-1106).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -229,7 +229,7 @@ pub fn validate_group(overrides: &Settings, broker: &BrokerConfig) -> Result<(),
         });
     }
     let dead_letters = "errors.deadletterqueue.topic.name";
-    if let Some(text) = overrides.get(dead_letters).filter(|text| text.trim().starts_with("__")) {
+    if let Some(text) = overrides.get(dead_letters).filter(|text| trim(text).starts_with("__")) {
         return Err(ConfigError::Value {
             key: dead_letters.to_owned(),
             value: text.clone(),
