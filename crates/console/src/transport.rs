@@ -124,10 +124,13 @@ impl PeerConnection {
                         let response = if is_first { forward().await } else { Err(error) };
                         return open_envelope(response.map_err(unreachable)?);
                     }
+                    // The probe found the node unsupported. Only this case continues below.
                 }
                 Err(error) => return Err(unreachable(error)),
             }
         }
+        // The node does not accept the console's Envelope requests. What remains is to send the request as this
+        // node, which bypasses the user's ACLs.
         if !may_use_node_identity {
             return Err(Failure::Access(format!(
                 "node {node} runs Apache Kafka or another Ottla release, or has another inter-broker \

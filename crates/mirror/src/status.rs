@@ -127,6 +127,8 @@ pub async fn status(
             }
             let position = match &topic.phase {
                 Phase::Promoted(promotion) => {
+                    // A listed end may be `None`, and the position is then unknown. Only a partition that the
+                    // promotion does not list has the position 0: nothing was copied to it.
                     promotion.ends.get(&index).copied().unwrap_or(Some(0))
                 }
                 Phase::Mirror(_) if index >= layout.partition_count() => Some(0),
@@ -256,7 +258,8 @@ impl PartitionStatus {
     fn has_current_records(&self, checkpoint: &Checkpoint, now_ms: i64) -> bool {
         // The records behind an open transaction cannot be copied, so they do not excuse old offsets.
         let behind_ms = if checkpoint.has_caught_up {
-            self.lag_ms.min(Some(checkpoint.behind_ms(now_ms)))
+            let behind_stable_ms = checkpoint.behind_ms(now_ms);
+            self.lag_ms.map(|lag_ms| lag_ms.min(behind_stable_ms))
         } else {
             self.lag_ms
         };

@@ -145,8 +145,8 @@ impl Log {
             return (end < first).then_some(end);
         }
         let lacks_producers = end == first && first > self.log_start && !self.has_snapshot(first);
-        // No remaining record shows that those below the log start offset are the leader's, and a tiered
-        // follower may lower that offset again.
+        // All records that would remain lie below the log start offset, and may diverge from the leader's. A tiered
+        // follower may lower that offset again, which would expose them, so they are deleted.
         let is_unverified = first < end && end <= self.log_start;
         (end < first || lacks_producers || is_unverified).then_some(end.min(self.log_start))
     }

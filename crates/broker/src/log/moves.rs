@@ -53,6 +53,12 @@ enum Step {
     Done,
 }
 
+/// The state of a future log after a rate-limited copy.
+enum CopyProgress {
+    CaughtUp,
+    Behind { throttle_ms: i64 },
+}
+
 /// Copies and switches future logs, like Kafka's `ReplicaAlterLogDirsThread`.
 pub(crate) struct Moves {
     ctx: Arc<LogContext>,
@@ -272,8 +278,10 @@ impl Moves {
         if future.is_reported {
             // The future log now replaces a source that fails, so the rate limit must not let it fall behind.
             future.catch_up(partition, now)?;
-        } else if let Some(wait_ms) = self.copy_within_limit(worker, partition, future)? {
-            return Ok(Step::Throttled(wait_ms));
+        } else if let CopyProgress::Behind { throttle_ms } =
+            self.copy_within_limit(worker, partition, future)?
+        {
+            return Ok(Step::Throttled(throttle_ms));
         }
         if !self.is_assigned(partition, target) {
             if !future.is_reported {
@@ -288,13 +296,13 @@ impl Moves {
         Ok(if is_switched { Step::Done } else { Step::Continue(POLL_INTERVAL_MS) })
     }
 
-    /// Copies the next chunk. Returns the throttle delay in milliseconds; `None` once caught up.
+    /// Copies the next chunk, if the rate limit allows it.
     fn copy_within_limit(
         &self,
         worker: usize,
         partition: &Partition,
         future: &mut FutureLog,
-    ) -> MoveResult<Option<i64>> {
+    ) -> MoveResult<CopyProgress> {
         let rate =
             self.ctx.cache.config().text(RATE_KEY).and_then(|text| text.trim().parse::<f64>().ok());
         let rate = rate.unwrap_or(f64::INFINITY).max(1.0);
@@ -304,16 +312,17 @@ impl Moves {
         if let Some(until) = pause
             && future.end() < end
         {
-            return Ok(Some(self.ctx.millis_until(until)));
+            return Ok(CopyProgress::Behind { throttle_ms: self.ctx.millis_until(until) });
         }
         let budget = (rate / STEPS_PER_SECOND).clamp(STEP_BYTES_MIN, CHUNK_BYTES.into());
         let copied = future.copy_chunk(partition, budget as u32, now)?;
         let due = copied.map(|bytes| self.throttle.charge(worker, bytes, now.monotonic));
         if future.end() >= end {
             // The worker's next move waits for the last chunk of this one.
-            return Ok(None);
+            return Ok(CopyProgress::CaughtUp);
         }
-        Ok(due.map(|due| self.ctx.millis_until(due)))
+        let Some(due) = due else { return Ok(CopyProgress::CaughtUp) };
+        Ok(CopyProgress::Behind { throttle_ms: self.ctx.millis_until(due) })
     }
 
     /// Whether the metadata assigns the replica to `target`. True if `metadata.version` has no directories.

@@ -106,9 +106,11 @@ impl Burst {
 
     fn append_run(&mut self, logs: &LogManager, run: &Run<'_>, now: Now) {
         let Some(PendingBatch { partition, .. }) = run.sources.first() else { return };
-        // Around a rejection, each batch takes the single path, which keeps the producer's order.
+        // If an earlier batch of this producer may have been rejected, these must not overtake its retry, and only
+        // `append_in_order` checks that.
         let together = match run.batches.first() {
             Some(first) if logs.rejections.may_reject(partition, first.header()) => Vec::new(),
+            // After an error, the single appends below give each batch its own result.
             _ => partition.append_together(&run.batches, now).unwrap_or_default(),
         };
         let mut outcomes = together.into_iter();

@@ -55,12 +55,18 @@ impl Run for BrokerRegistrationRequest {
                 let synced = SyncedTopics::read(self).unwrap_or_default();
                 let damaged = DamagedReplicas::read(self);
                 records = remove_replicas(env, env.image, id, |key, partition| {
+                    // The broker epoch of which this replica still has every acknowledged record.
                     let intact_epoch = match &damaged {
                         Some(damaged) if damaged.partitions.contains(&(key.topic, key.index)) => {
                             NO_INTACT_EPOCH
                         }
+                        // The broker registers a second time, to report damage. It was never unfenced under the
+                        // first registration, so its other replicas have lost nothing since.
                         Some(damaged) => damaged.broker_epoch,
+                        // An fsync preceded each acknowledgement, so even an unclean shutdown lost nothing.
                         None if synced.ids.contains(&key.topic) => synced.broker_epoch,
+                        // The broker sends its previous epoch after a clean shutdown (KIP-966), or if it can prove
+                        // that a crash lost no writes. Otherwise it sends -1.
                         None => self.previous_broker_epoch,
                     };
                     let intact_epoch =

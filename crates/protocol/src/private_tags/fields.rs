@@ -182,6 +182,7 @@ impl PrivateField for OtherCredentials {
 pub struct SaslNodes(pub Vec<i32>);
 
 impl PrivateField for SaslNodes {
+    // This field can share the tag of `OtherCredentials`, which is at another level of the response.
     const TAG: u32 = super::OTHER_CREDENTIALS;
 
     fn encode(&self) -> Vec<u8> {

@@ -80,9 +80,12 @@ impl<'a> Authorizer<'a> {
         Self { permissions, verdicts: BTreeMap::new() }
     }
 
-    /// A failed lookup needs this too, because its error may quote a schema or name its contexts.
+    /// Checks that the user may see the result of a lookup. That includes an error, which may quote a loaded schema or
+    /// name its contexts.
     pub(super) fn authorize(&mut self, key: Key, lookup: &Lookup) -> Result<(), String> {
-        if lookup.served.is_empty() && lookup.found.is_err() {
+        let failed_before_loading = lookup.served.is_empty() && lookup.found.is_err();
+        if failed_before_loading {
+            // The error can reveal no schema.
             return Ok(());
         }
         let served = Arc::downgrade(&lookup.served);
@@ -96,7 +99,8 @@ impl<'a> Authorizer<'a> {
 
     fn check(&self, lookup: &Lookup) -> Result<(), String> {
         if let Some(request) = self.permissions.request {
-            // The paths by id and GUID come first, so a denial names no reference of a schema that is itself denied.
+            // `schemas/` (by id or GUID) sorts before `subjects/` (references), so a denial names no reference of a
+            // schema that is itself denied.
             for (path, cached) in lookup.served.iter() {
                 // A reference may have been soft-deleted since, and still describes the records.
                 let omits_soft_deleted = path.starts_with("subjects/") && !path.contains('?');

@@ -318,7 +318,8 @@ impl ListenerKeys {
                 state.provided = source.provided;
                 state.problem = None;
             }
-            // Keep the first message, because each new one is logged.
+            // Keep the first message: `KeyWatcher` reports `problem` as a health issue, which is logged again
+            // whenever its message changes.
             Err(_) if is_retry => {}
             Err(error) => state.problem = Some(describe_error(config, listener, &error)),
         }

@@ -45,7 +45,9 @@ impl Gaps {
     ) -> Result<Option<String>, StorageError> {
         let Some([segment, next]) = log.segments.get(at..at + 2) else { return Ok(None) };
         let gap = log.next_offset..next.base;
-        if gap.start > gap.end && !log.settings.topic.cleanup_policy.compact {
+        // Only the current `cleanup.policy` excuses an overlap. Signs of an earlier compaction excuse only a gap.
+        let overlaps = gap.start > gap.end;
+        if overlaps && !log.settings.topic.cleanup_policy.compact {
             return Ok(Some(format!(
                 "the records up to offset {} overlap the next segment at offset {}",
                 gap.start, gap.end
@@ -56,6 +58,8 @@ impl Gaps {
                 gap.end > gap.start.max(self.recovery_point).max(log.log_start);
             lacks_unflushed_offsets && !starts_out_of_range(log, next, segment.base)?
         } else {
+            // Flushed records survive a power failure. The segment also cannot have held offsets beyond the range of
+            // its 32-bit relative offsets, which `can_reach` checks.
             let may_be_loss = !gap.is_empty()
                 && gap.end > self.recovery_point
                 && can_reach(segment.base, gap.end);

@@ -57,6 +57,8 @@ impl StateDownload {
             Err(Stop::Later(at)) if downloads.now() < self.deadline => {
                 return downloads.deps.runtime.submit_at(at, self.job());
             }
+            // Neither stop names its cause. `NoSegment` comes from the recorded fault of a missing object, and
+            // a `Later` without a recorded fault is attributed to a full queue.
             Err(Stop::Later(_) | Stop::Failed(RemoteReadError::NoSegment(_))) => {
                 let message = downloads.inspect(|_, faults| faults.message(self.segment.id));
                 Err(message.unwrap_or_else(|| {

@@ -88,15 +88,19 @@ impl LogManager {
             validator.inflated_bytes = INLINE_INFLATED_BYTES_MAX - budget;
             return Ok(batches);
         }
+        // An inline error may only mean that the budget ran out, so the validation without a budget decides.
         *validator = BatchValidator::exhausted();
-        let (mut result, mut unlimited) = (Err(ProduceError::NoBatch.into()), u64::MAX);
+        let mut unlimited = u64::MAX;
+        // This error is a placeholder, which the closure overwrites.
+        let mut result = Err(ProduceError::NoBatch.into());
         self.ctx.runtime.run_blocking(&mut || result = validate(&mut unlimited));
         result
     }
 }
 
 impl BatchValidator {
-    /// A validator that validates nothing on a network thread, and thus nothing twice.
+    /// A validator without an inline budget. It skips the attempt on the network thread, whose work would be
+    /// repeated if the budget ran out.
     pub(crate) const fn exhausted() -> Self {
         Self { inflated_bytes: INLINE_INFLATED_BYTES_MAX }
     }

@@ -130,6 +130,7 @@ impl AuditContext {
         let source = (&self.principal, self.address);
         let is_allowed = self.log.limit.allows_from(CHANGES, source, self.sink.monotonic());
         info_if!(is_allowed, "{what} {}", self.suffix);
+        // `what` may end with a comma that separates it from the suffix, which the audit event does not have.
         self.audit(AuditOutcome::Success, resource, what.trim_end_matches(','));
     }
 

@@ -32,6 +32,9 @@ use crate::observability::audit::GROUP;
 use crate::observability::health::quoted;
 use crate::request::context::Context;
 
+/// The epoch with which the group coordinator creates a group, as it does when the offsets of an unknown one are set.
+const INITIAL_GROUP_EPOCH: i32 = 1;
+
 fn get_group(ctx: &Context<'_>, group_id: &ByteString) -> Arc<Promise<GroupResponse>> {
     group::submit(ctx, group_id, GroupOperation::DescribeSharePartitions(group_id.clone()))
 }
@@ -297,7 +300,9 @@ impl ApiHandler for AlterShareGroupOffsets {
                 Err(error) if error != ErrorCode::GroupIdNotFound => {
                     Reply::Now(error_response(error))
                 }
-                known => alter(ctx, request, known.map_or(1, |group| group.epoch)),
+                known => {
+                    alter(ctx, request, known.map_or(INITIAL_GROUP_EPOCH, |group| group.epoch))
+                }
             }
         })
     }

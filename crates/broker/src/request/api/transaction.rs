@@ -123,7 +123,8 @@ pub(super) fn call_with_producer_id<R: Send + 'static>(
     let step = Step::InFlight(submit_authorized(ctx, &transactional_id, command(None)));
     let command = Box::new(command);
     let wait = ProducerIdCall { transactional_id, command, extract, step };
-    Reply::now_or_wait(ctx, wait, false)
+    let expired = false;
+    Reply::now_or_wait(ctx, wait, expired)
 }
 
 struct ProducerIdCall<R> {

@@ -158,6 +158,8 @@ impl Parser<'_> {
 
 impl SharePartitionManager {
     /// Reads the record at `first` and the `wanted` ones near it. Returns `None` if the caller must retry.
+    ///
+    /// `wanted` has a key for every wanted offset. Its value is the whole range that contains the offset.
     pub(super) fn read_contents(
         &self,
         source: &mut Source,
@@ -169,7 +171,7 @@ impl SharePartitionManager {
         let partition = &source.shared.partition;
         let read = Read::blocking(Offset(first), Isolation::Uncommitted, READ_BYTES);
         let (bytes, wait_ms) = match partition.read(&read) {
-            // The high watermark of a new leader may be below records that its predecessor delivered.
+            // The high watermark of a new leader (`is_young`) may be below records that its predecessor delivered.
             Ok(outcome) if outcome.offsets.is_young && outcome.slice.is_none() => return None,
             Ok(outcome) => {
                 let bytes = outcome.slice.map_or(Ok(Vec::new()), |slice| slice.read());
@@ -195,6 +197,7 @@ impl SharePartitionManager {
         {
             return None;
         }
+        // The wait is over, so the rest of the range that contains `first` is given up too.
         let missing = Contents::missing(wanted.get(&first).map_or(first, |range| range.last));
         if !target.copy_records {
             return Some(missing);
@@ -211,6 +214,7 @@ impl SharePartitionManager {
 
     fn read_remote(&self, partition: &Arc<Partition>, read: &Read) -> Result<Bytes, String> {
         let waiter = Waiter::new(Arc::new(NoWake));
+        // Nothing waits for the wake-up, and wait lists drop a spent waiter.
         waiter.spend();
         let reader = self.deps.remote.as_ref().ok_or("this broker has no tiered storage")?;
         match reader.read(partition, read, &waiter).map_err(|error| error.to_string())? {

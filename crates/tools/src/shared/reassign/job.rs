@@ -97,8 +97,11 @@ impl Job {
                 continue;
             }
             let broker_in_unused_rack = self.unused_rack(layout, &change);
-            let is_rack_loss_forbidden = change.loses_rack && !self.options.allow_rack_loss;
-            if is_rack_loss_forbidden && let Some(broker) = broker_in_unused_rack {
+            // Without a broker in an unused rack, a rack loss is unavoidable and gets only a warning.
+            if change.loses_rack
+                && !self.options.allow_rack_loss
+                && let Some(broker) = broker_in_unused_rack
+            {
                 review.block(Reason::RackOf(broker), name(&change));
                 continue;
             }

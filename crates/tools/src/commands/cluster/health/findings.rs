@@ -16,14 +16,14 @@ pub(super) fn text(assessment: &Assessment) -> String {
     } else {
         format!("The cluster is healthy, with {} warning(s).\n", problems.len())
     };
+    let index_of_cause = |finding: &Finding| assessment.explanation(finding);
     let (effects, causes): (Vec<_>, Vec<_>) =
-        problems.into_iter().partition(|(_, finding)| assessment.explanation(finding).is_some());
+        problems.into_iter().partition(|(_, finding)| index_of_cause(finding).is_some());
     for group in causes.chunk_by(|(_, a), (_, b)| a.remedy == b.remedy) {
         text.extend(group.iter().map(|(_, finding)| line("", finding)));
         text.extend(group.first().and_then(|(_, finding)| remedy("  ", finding)));
-        let is_of_group = |finding: &Finding| {
-            group.iter().any(|(at, _)| assessment.explanation(finding) == Some(*at))
-        };
+        let is_of_group =
+            |finding: &Finding| group.iter().any(|(at, _)| index_of_cause(finding) == Some(*at));
         for (_, effect) in effects.iter().filter(|(_, finding)| is_of_group(finding)) {
             text += &line("  Effect: ", effect);
             // Clients fail meanwhile, so the operator may not want to wait for the repair of the cause.

@@ -131,6 +131,7 @@ impl<'a> Plan<'a> {
         // The versions that no new version may reference: those with a conflict, and those that depend on one or on
         // a version that the source lacks. The destination could have another schema in the place of such a reference.
         let mut unsafe_to_reference = BTreeSet::new();
+        let mut deletions = Vec::new();
         let mut registrations = Vec::new();
         for (slot, version) in dependency_order(source) {
             // A further version would become the latest of another history, without a compatibility check.
@@ -174,11 +175,11 @@ impl<'a> Plan<'a> {
                 unsafe_to_reference.insert(slot);
             }
             if needs_soft_delete {
-                self.steps.push(Step::SoftDelete(slot));
+                deletions.push(Step::SoftDelete(slot));
             }
         }
         // A live referrer blocks a deletion, so referrers are deleted first.
-        self.steps.reverse();
+        self.steps.extend(deletions.into_iter().rev());
         self.steps.extend(registrations);
     }
 

@@ -158,7 +158,9 @@ impl Sink for Writer<'_> {
     }
 
     fn on_out_of_range(&mut self, partition: &TopicPartition, jump: Range<i64>) -> Outcome {
-        if jump.is_empty() {
+        // `jump` runs from the rejected position to the offset at which the consumer continues.
+        let is_truncated = jump.end <= jump.start;
+        if is_truncated {
             return Err(Failure::Failed(format!(
                 "partition {partition} was truncated below offset {} during the backup, which an \
                  unclean leader election can cause; try again",
