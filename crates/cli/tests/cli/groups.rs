@@ -5,7 +5,8 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use crate::support::trio::{IDS, Trio};
-use crate::support::{fails, fresh, ok, until};
+use crate::support::{call, fails, fresh, node, ok, ottla, until};
+use ottla_protocol::messages::ConsumerGroupHeartbeatRequest;
 use serde_json::{Value, json};
 
 fn parse(text: &str) -> Value {
@@ -122,4 +123,37 @@ fn commands_from_rpk_work() {
     ok(&format!("group seek {group} --to start -t {second} --execute"));
     assert!(ok(&format!("group lag {group}")).contains("total lag 1"));
     assert!(fails(&format!("topic consume {second} -f %v")).1.contains("--format"));
+}
+
+/// Kafka 4.4.0 prints the group's target assignment epoch for every member.
+#[test]
+fn kafka_consumer_groups_shows_a_member_behind_its_target_epoch() {
+    let (group, topic) = (fresh("behind"), fresh("behind"));
+    ok(&format!("topic create {topic} -p 2"));
+    ok(&format!("config set group {group} consumer.assignment.interval.ms=0"));
+    let join = |member: &str| {
+        let request = ConsumerGroupHeartbeatRequest {
+            group_id: group.as_str().into(),
+            member_id: member.into(),
+            rebalance_timeout_ms: 60_000,
+            subscribed_topic_names: Some(vec![topic.as_str().into()]),
+            topic_partitions: Some(Vec::new()),
+            ..Default::default()
+        };
+        call(1, &request)
+    };
+    // The lookup of the coordinator creates the offsets topic.
+    ok(&format!("group reset {} --to earliest -t {topic} --execute", fresh("other")));
+    let [first, second] = ["first", "second"].map(|member| join(member).member_epoch.to_string());
+    assert_ne!(first, second);
+
+    let line = format!(
+        "kafka-consumer-groups --bootstrap-server {} --describe --group {group} --members --verbose",
+        node().address
+    );
+    let printed = ottla(&line.split(' ').collect::<Vec<_>>()).out;
+    let row = printed.lines().find(|row| row.contains(" first ")).unwrap();
+    // The row ends with the current epoch and assignment, and the target epoch and assignment.
+    let cells: Vec<_> = row.split_whitespace().rev().collect();
+    assert_eq!([cells[3], cells[1]], [first, second], "{printed}");
 }

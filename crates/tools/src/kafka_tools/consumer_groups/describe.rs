@@ -129,6 +129,7 @@ fn members(group: &Group, verbose: bool, out: &mut Out) -> Outcome {
         "TARGET-EPOCH",
         "TARGET-ASSIGNMENT",
     ])?;
+    let target_epoch = or_missing(group.epochs.map(|(_, assignment_epoch)| assignment_epoch));
     for (member, (now, target)) in group.members.iter().zip(now.iter().zip(&targets)) {
         let epoch = or_missing(member.epoch);
         line([
@@ -140,7 +141,7 @@ fn members(group: &Group, verbose: bool, out: &mut Out) -> Outcome {
             &member.partitions.len().to_string(),
             &epoch,
             now,
-            &epoch,
+            &target_epoch,
             target,
         ])?;
     }
