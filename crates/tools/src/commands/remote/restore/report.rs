@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use ottla_protocol::Uuid;
 use ottla_tiered::restore::{Chain, Findings};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use serde_json::json;
 
 use super::groups::GroupOffset;
@@ -43,15 +43,21 @@ pub(super) struct TopicReport {
     pub(super) problems: Vec<Problem>,
 }
 
-/// A reason for which the command fails. The JSON output has only its message.
-#[derive(Debug, Serialize)]
-#[serde(untagged)]
+/// A reason for which the command fails.
+#[derive(Debug)]
 pub(super) enum Problem {
     /// Evidence is missing, and the message names the value of `--accept-unknown` that does without it.
     MissingEvidence(String),
     /// A topic is skipped; see [`TopicReport::reject`].
     Rejection(String),
     Other(String),
+}
+
+/// The JSON output has only the message.
+impl Serialize for Problem {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
