@@ -19,6 +19,20 @@ pub(crate) struct RejectedNodeChecker {
     /// The leader that all healthy voters follow, and since when.
     agreed: Option<(Leader, u64)>,
     has_had_stable_leader: bool,
+    /// The node that has started without any copy of `quorum-state`, until it has cost its one election.
+    without_quorum_state: Option<NodeId>,
+}
+
+impl RejectedNodeChecker {
+    pub(crate) const fn on_lost_quorum_state(&mut self, node: NodeId) {
+        self.without_quorum_state = Some(node);
+    }
+
+    /// Whether the `rejected` node may depose a stable leader. A voter that has lost `quorum-state` skips epochs, and
+    /// can follow no leader until the others have caught up with one election.
+    fn excuse_election(&mut self, rejected: NodeId) -> bool {
+        self.without_quorum_state.take_if(|node| *node == rejected).is_some()
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,9 +62,14 @@ impl Simulation {
                 return Ok(());
             }
             if is_stable && leader.id != node as i32 {
-                return Err(ViolationKind::NoProgress.with(format!(
-                    "the healthy voters lost their {leader:?} while node {node} was rejected"
-                )));
+                if !checker.excuse_election(node) {
+                    return Err(ViolationKind::NoProgress.with(format!(
+                        "the healthy voters lost their {leader:?} while node {node} was rejected"
+                    )));
+                }
+                // The healthy voters must find a stable leader again.
+                *checker = RejectedNodeChecker::default();
+                return Ok(());
             }
         }
         checker.agreed = current.map(|leader| (leader, now));
@@ -74,5 +93,20 @@ impl Simulation {
             }
         }
         agreed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_node_that_lost_its_quorum_state_costs_an_election_and_only_one() {
+        let mut checker = RejectedNodeChecker::default();
+        assert!(!checker.excuse_election(3));
+        checker.on_lost_quorum_state(3);
+        assert!(!checker.excuse_election(2));
+        assert!(checker.excuse_election(3));
+        assert!(!checker.excuse_election(3));
     }
 }

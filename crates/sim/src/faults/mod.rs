@@ -320,6 +320,7 @@ impl Simulation {
         if has_elected && !self.faults.has_deleted_state_backup && self.rng.chance(1, 4) {
             self.trace.note(self.now, format_args!("node {id} loses the backup of quorum-state"));
             self.faults.has_deleted_state_backup = true;
+            self.rejected_node.on_lost_quorum_state(id);
             let _deleted = machine.storage.disk.remove_file(&dir.join("quorum-state.backup"));
         }
     }
