@@ -23,7 +23,7 @@ const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
 /// The default replication factor of the internal topics.
 const INTERNAL_REPLICAS: usize = 3;
 
-/// What a message says about one node, and about several.
+/// The wording of a health issue's message for one node, and for several.
 #[derive(Clone, Copy)]
 struct Phrase {
     singular: &'static str,

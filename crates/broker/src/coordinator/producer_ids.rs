@@ -30,7 +30,7 @@ struct State {
     waiting: WaitList,
 }
 
-/// What a caller of [`ProducerIds::next`] does after it has released the lock.
+/// The step that [`ProducerIds::next`] takes after it has released the lock.
 enum Step {
     Return(Result<Option<ProducerId>, ErrorCode>),
     /// The caller has set `is_submitting`, and must request the next block.

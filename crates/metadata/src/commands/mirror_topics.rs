@@ -75,7 +75,7 @@ pub(super) fn check_condition(
     Err(CommandError::new(WRONG_STATE, message))
 }
 
-/// What a request does to one setting.
+/// The change that a request makes to one setting.
 #[derive(Clone, Copy)]
 enum SettingChange<'a> {
     Unchanged,

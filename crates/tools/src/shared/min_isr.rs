@@ -15,7 +15,7 @@ const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 const DYNAMIC_BROKER_CONFIG: i8 = 2;
 const DYNAMIC_DEFAULT_BROKER_CONFIG: i8 = 3;
 
-/// What a change does to `min.insync.replicas`.
+/// The value of `min.insync.replicas` after a configuration change.
 #[derive(Clone, Copy)]
 enum NewValue {
     Set(usize),

@@ -45,7 +45,7 @@ pub(super) struct Warning {
     pub(super) text: String,
 }
 
-/// What a warning is about, apart from its partitions. A run prints each kind once.
+/// The cause of a warning, without its partitions. A run prints each kind once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum WarningKind {
     FewerRacks,
