@@ -112,8 +112,12 @@ impl Simulation {
         }
         let (old, new) = (before.map(|view| view.bounds).unwrap_or_default(), view.bounds);
         let has_new_role = before.is_none_or(|before| before.leads != view.leads);
-        if replica.with_replica(|log, _| archive_log(branches, log, &view)).ok().flatten().is_none()
-        {
+        let disk = &self.machines[id].storage.disk;
+        let dir = replica.directory().path.join(name.to_string());
+        let read_segment = |base: Offset| disk.get(dir.join(format!("{:020}.log", base.0)));
+        let archived =
+            replica.with_replica(|log, _| archive_log(branches, log, &view, read_segment));
+        if archived.ok().flatten().is_none() {
             return Ok(());
         }
         // A replica may learn that tiered storage was disabled only after it is enabled again.
@@ -277,18 +281,31 @@ pub(super) fn view_of(replica: &Partition) -> Option<View> {
     view.ok()
 }
 
-/// Adds the local batches that the archive lacks. `None` if the disk fails.
-fn archive_log(branches: &mut Branches, log: &Log, view: &View) -> Option<()> {
+/// Adds the local batches that the archive lacks. `None` if the files lack them too.
+///
+/// Retention continues while a segment is unreadable. `read_segment` then returns its file, past the disk's faults.
+fn archive_log(
+    branches: &mut Branches,
+    log: &Log,
+    view: &View,
+    read_segment: impl Fn(Offset) -> Option<Vec<u8>>,
+) -> Option<()> {
     let Bounds { local_start, log_end, .. } = view.bounds;
     let known = branches.walk(&view.lineage, local_start..log_end).last();
     let mut next = known.map_or(local_start, |batch| batch.last + 1);
     while next < log_end {
-        let slice = log.read(Offset(next), 1 << 20, Offset(log_end), true).ok()?;
-        let (bytes, from) = (slice.read().ok()?, next);
+        let from = Offset(next);
+        let slice = log.read(from, 1 << 20, Offset(log_end), true).ok();
+        let bytes = match slice.and_then(|slice| slice.read().ok()) {
+            Some(bytes) => bytes,
+            None => read_segment(log.segment_bases().take_while(|base| *base <= from).last()?)?,
+        };
         for batch in batches(&bytes).map_while(Result::ok) {
-            next = next.max(branches.add(&batch).last + 1);
+            if (from..Offset(log_end)).contains(&batch.header().last_offset()) {
+                next = next.max(branches.add(&batch).last + 1);
+            }
         }
-        if next == from {
+        if next == from.0 {
             return None;
         }
     }
