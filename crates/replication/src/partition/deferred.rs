@@ -37,6 +37,7 @@ impl Partition {
     /// Advances the high watermark, and wakes the requests that the suspension has kept waiting.
     pub fn resume_after_changes(&self) {
         lock_and_wake(&self.state, |state, wakes| {
+            self.adopt_high_watermark(state, wakes);
             self.advance_high_watermark(state, wakes);
             state.take_waiters(wakes);
         });

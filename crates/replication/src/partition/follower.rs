@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ottla_protocol::ids::{LeaderEpoch, Now, Offset, Timestamp};
 use ottla_protocol::records::{BatchHeader, entries};
-use ottla_runtime::wait::lock_and_wake;
+use ottla_runtime::wait::{Wakes, lock_and_wake};
 use ottla_storage::{AppendError, EpochCache, Log, RemoteState, StorageError};
 
 use super::{Directory, Partition, PartitionError, State};
@@ -130,16 +130,24 @@ impl Partition {
                 state.take_waiters(wakes);
                 self.directory.load().changed.everything();
             }
-            let end = state.log.log_end_offset();
-            let committed = leader.high_watermark.min(end).max(state.log.log_start_offset());
-            if committed > state.high_watermark {
-                state.high_watermark = committed;
-                state.log.on_high_watermark(committed);
-                state.take_waiters(wakes);
-                self.directory.load().changed.high_watermark();
-            }
+            state.leader_high_watermark = leader.high_watermark.min(state.log.log_end_offset());
+            self.adopt_high_watermark(state, wakes);
             Ok(Replicated { log: state.follower_log(), previous_start, needs_flush: needs_flush? })
         })
+    }
+
+    /// Raises the high watermark to the leader's. While changes are deferred, it only follows the log start offset.
+    pub(super) fn adopt_high_watermark(&self, state: &mut State, wakes: &mut Wakes) {
+        let mut committed = state.log.log_start_offset();
+        if !self.has_deferred_changes() {
+            committed = committed.max(state.leader_high_watermark);
+        }
+        if committed > state.high_watermark {
+            state.high_watermark = committed;
+            state.log.on_high_watermark(committed);
+            state.take_waiters(wakes);
+            self.directory.load().changed.high_watermark();
+        }
     }
 
     /// Returns the current leader's log start offset, if this replica follows it and starts at a higher one.
@@ -306,6 +314,7 @@ impl Partition {
             // A truncation that fails on a full disk has still removed the records.
             let log = state.follower_log();
             state.high_watermark = state.high_watermark.min(log.end).max(log.start);
+            state.leader_high_watermark = Offset::ZERO;
             state.has_unverifiable_tail &= result.is_err();
             if state.restarts_copy && result.is_ok() && log.end == Offset::ZERO {
                 state.restarts_copy = false;

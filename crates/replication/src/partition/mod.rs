@@ -180,6 +180,9 @@ struct State {
     /// Records below this offset may have been acknowledged without an fsync.
     synced_acks_from: Offset,
     high_watermark: Offset,
+    /// The high watermark in the latest fetch response, at most the log end offset. A truncation or a new leader epoch
+    /// resets it.
+    leader_high_watermark: Offset,
     /// The log start offset in the latest fetch response, with the leader epoch of that fetch.
     leader_log_start: Option<(LeaderEpoch, Offset)>,
     /// The log end offset after a pending truncation. It limits the offsets that checkpoints record.
@@ -232,6 +235,7 @@ impl Partition {
             synced_acks,
             synced_acks_from: high_watermark,
             high_watermark,
+            leader_high_watermark: Offset::ZERO,
             leader_log_start: None,
             truncating_to: None,
             has_unverifiable_tail: false,

@@ -72,6 +72,7 @@ impl Partition {
                 }
                 state.is_leader = is_leader;
                 state.leader_epoch = leader_epoch;
+                state.leader_high_watermark = Offset::ZERO;
                 self.is_ahead_of_metadata.store(state.epoch_ahead().is_some(), Ordering::Relaxed);
                 if let Some(latest) = state.epoch_ahead() {
                     self.directory().had_log_ahead.store(true, Ordering::Release);

@@ -103,6 +103,20 @@ fn the_append_that_was_paused_is_not_acknowledged_under_the_former_metadata() {
 }
 
 #[test]
+fn a_follower_adopts_a_high_watermark_that_was_in_flight_only_after_its_deferred_changes() {
+    let (mut cluster, _) = start();
+    let follower = cluster.replica(2, "inherited");
+    assert_eq!(cluster.produce(3, "inherited", "x"), Some((0, 0)));
+    assert_eq!(follower.high_watermark(), Offset(0));
+    follower.set_deferred_changes(true);
+    cluster.run_for(1000);
+    assert_eq!(follower.high_watermark(), Offset(0));
+    follower.set_deferred_changes(false);
+    follower.resume_after_changes();
+    assert_eq!(follower.high_watermark(), Offset(1));
+}
+
+#[test]
 fn retention_waits_for_a_limit_that_was_raised_during_the_pause() {
     let (mut cluster, paused) = start();
     assert_eq!(cluster.produce(2, "paused", "x"), Some((0, 0)));
