@@ -35,7 +35,7 @@ use crate::request::resolved::Resolved;
 use crate::request::router::{RouteError, Routed};
 use crate::request::throttle::Usage;
 use crate::request::transaction_watch::TransactionWatch;
-use crate::request::{api, produce_head, router};
+use crate::request::{api, frame_head, router};
 
 /// The maximum number of requests per connection that are running or whose response has not been taken.
 pub const IN_FLIGHT_MAX: usize = 128;
@@ -245,22 +245,19 @@ impl Connection {
         self.authenticator.as_ref().map_or(u32::MAX, Authenticator::frame_bytes_max)
     }
 
-    /// If the frame that begins with `head` is likely to be a Produce request for a slow log directory, returns the
-    /// position of that directory.
+    /// If the frame that begins with `head` is likely to wait for a slow log directory, returns the number of its part of
+    /// the request memory. For a Produce request, that is the position of the directory.
     #[doc(hidden)]
     #[must_use]
     pub fn slow_directory(&self, head: &[u8]) -> Option<usize> {
-        if !self.broker.env().has_blocked_threads() {
-            return None;
-        }
         let components = self.broker.components();
-        let local = produce_head::LocalReplicas {
+        let local = frame_head::LocalReplicas {
             env: self.broker.env(),
             cache: components.cache,
             partitions: components.partitions,
             directories: self.broker.directories(),
         };
-        produce_head::slow_directory(&local, head, &self.resolved.lock().topic_ids())
+        frame_head::slow_directory(&local, head, || self.resolved.lock().topic_ids())
     }
 
     /// Takes one complete request frame, without its 4-byte size.

@@ -29,7 +29,7 @@ pub(crate) mod context;
 mod coordinator_lookups;
 mod disconnections;
 mod forward;
-mod produce_head;
+mod frame_head;
 mod rejections;
 mod resolved;
 mod router;

@@ -492,6 +492,25 @@ fn the_first_bytes_of_a_produce_request_name_its_slow_directory() {
 }
 
 #[test]
+fn the_other_requests_that_may_wait_for_a_paused_disk_share_one_part_of_the_memory() {
+    let (node, paused) = start();
+    let client = node.connect();
+    let frames = [
+        encode_request(1, 1, None, &m::ListOffsetsRequest::default()),
+        encode_request(8, 1, None, &m::OffsetCommitRequest::default()),
+        encode_request(11, 1, None, &FetchRequest::default()),
+        encode_request(9, 1, None, &m::MetadataRequest::default()),
+    ]
+    .map(|frame| frame.unwrap().bytes.slice(4..));
+    let parts = || frames.each_ref().map(|frame| client.connection.slow_directory(frame));
+    assert_eq!(parts(), [None; 4]);
+    during_pause(&node, &paused, || {
+        let own_part = Some(node.broker.directories().len());
+        assert_eq!(parts(), [own_part, own_part, None, None]);
+    });
+}
+
+#[test]
 fn a_member_keeps_its_session_although_its_own_commit_is_paused_for_longer() {
     let disk = formatted_with(&["/data", "/more"]);
     let (node, _) = start_on(&disk);

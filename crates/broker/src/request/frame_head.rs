@@ -1,7 +1,7 @@
-//! Predicts from the first bytes of a Produce request whether it will wait for a slow log directory.
+//! Predicts from the first bytes of a request whether it will wait for a slow log directory.
 //!
-//! A request reserves its memory before it is read, so only its first partition is known. A wrong prediction makes the
-//! request wait while that directory's share of the memory is full, or lets it exceed the share.
+//! A request reserves its memory before it is read, so only its API and the first partition of a Produce request are known.
+//! A wrong prediction makes the request wait while that part of the memory is full, or lets it exceed the part.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use ottla_protocol::codec::Decoder;
 use ottla_protocol::frame::ReceivedRequest;
 use ottla_protocol::{ApiKeys, Uuid};
 use ottla_replication::Partitions;
-use ottla_replication::partition::Directory;
+use ottla_replication::partition::{Directory, PAUSE_PATIENCE};
 use ottla_runtime::MetadataCache;
 
 use super::slow_disks::SLOW_AFTER;
@@ -36,13 +36,10 @@ struct ProduceHead {
 }
 
 impl ProduceHead {
-    /// Returns `None` for another API, and if `head` is malformed or too short.
+    /// Returns `None` if `head` is malformed or too short.
     fn parse(head: &[u8]) -> Option<Self> {
         let head = Bytes::copy_from_slice(head.get(..HEAD_BYTES_MAX).unwrap_or(head));
-        let ReceivedRequest { key, version, mut body, .. } = ReceivedRequest::parse(head).ok()?;
-        if key != ApiKeys::Produce {
-            return None;
-        }
+        let ReceivedRequest { version, mut body, .. } = ReceivedRequest::parse(head).ok()?;
         let is_flexible = version >= FIRST_FLEXIBLE_VERSION;
         body.string(is_flexible, "TransactionalId").ok()?;
         body.i16("Acks").ok()?;
@@ -76,9 +73,30 @@ pub(super) struct LocalReplicas<'a> {
     pub(super) directories: &'a [Arc<Directory>],
 }
 
-/// Returns the position of the slow directory that the request is likely to write to. If the request has further topics,
-/// they are assumed to be the connection's `recent_topics`.
+/// Returns the number of the part of the request memory that the request must take, if it may wait for a slow directory.
+///
+/// Each directory has a part for its Produce requests. The other APIs do not name a directory early, so they share one.
 pub(super) fn slow_directory(
+    local: &LocalReplicas<'_>,
+    head: &[u8],
+    recent_topics: impl FnOnce() -> Vec<Uuid>,
+) -> Option<usize> {
+    let key = i16::from_be_bytes(*head.first_chunk()?);
+    match ApiKeys::from_key(key)? {
+        ApiKeys::Produce if !local.env.has_blocked_threads() => None,
+        ApiKeys::Produce => produced_directory(local, head, &recent_topics()),
+        // A Fetch request releases its frame before it waits, and a Metadata request waits for no log directory.
+        ApiKeys::Fetch | ApiKeys::Metadata => None,
+        _ => {
+            let is_paused = |it: &Arc<Directory>| local.env.disk_pause(&it.path) >= PAUSE_PATIENCE;
+            local.directories.iter().any(is_paused).then_some(local.directories.len())
+        }
+    }
+}
+
+/// Returns the position of the slow directory that a Produce request is likely to write to. If the request has further
+/// topics, they are assumed to be the connection's `recent_topics`.
+fn produced_directory(
     local: &LocalReplicas<'_>,
     head: &[u8],
     recent_topics: &[Uuid],
