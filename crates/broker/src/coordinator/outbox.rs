@@ -2,16 +2,16 @@
 //!
 //! An item is sent at once if a channel (a connection to the destination) is free; otherwise it joins the
 //! next batch. The destination responds only when the batch's slowest item is replicated, so only partitions
-//! with the same ISR share a batch. No single partition or ISR may occupy all channels. The caller handles
-//! retries.
+//! whose ISRs are in the same log directories share a batch. No single partition, ISR or log directory may
+//! occupy all channels. The caller handles retries.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use ottla_coordinator::TopicPartition;
 use ottla_locks::Mutex;
 use ottla_metadata::Image;
-use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
+use ottla_protocol::{ErrorCode, Uuid};
 use ottla_rpc::{Channel, Route, TrafficClass};
 
 use crate::coordinator::Coordinators;
@@ -20,7 +20,8 @@ use crate::coordinator::transaction_rpc::{MarkerBatch, VerificationBatch};
 
 /// The maximum requests of one kind in flight to one broker. Each uses its own connection (channel), which
 /// opens on demand; the lowest free channel is used first.
-pub(super) const CHANNELS: u8 = 16;
+pub(super) const CHANNELS: u8 = 64;
+const CHANNELS_PER_DIRECTORY: usize = 16;
 const CHANNELS_PER_ISR: usize = 4;
 const CHANNELS_PER_PARTITION: usize = 3;
 const BATCH_ITEMS_MAX: usize = 1000;
@@ -62,7 +63,7 @@ pub(super) struct Outboxes {
 pub(crate) struct Target {
     pub(crate) leader: BrokerId,
     pub(super) partition: TopicPartition,
-    isr: Vec<BrokerId>,
+    isr: Vec<(BrokerId, Uuid)>,
 }
 
 impl Target {
@@ -70,9 +71,7 @@ impl Target {
     pub(crate) fn find(image: &Image, partition: TopicPartition) -> Option<Self> {
         let found =
             image.topic(&partition.topic)?.partition(PartitionIndex(partition.partition))?;
-        let mut isr = found.isr.to_vec();
-        isr.sort_unstable();
-        Some(Self { leader: found.leader()?, partition, isr })
+        Some(Self { leader: found.leader()?, partition, isr: found.isr_directories() })
     }
 }
 
@@ -172,12 +171,19 @@ impl<B: Batch> Destination<B> {
     }
 
     fn may_send(&self, target: &Target) -> bool {
-        let requests = self.in_flight.values();
-        let same_isr =
-            requests.filter(|targets| targets.first().is_some_and(|first| first.isr == target.isr));
-        same_isr.clone().count() < CHANNELS_PER_ISR
-            && same_isr.filter(|targets| targets.binary_search(target).is_ok()).count()
-                < CHANNELS_PER_PARTITION
+        let in_partition = self.count_in_flight(|sent| sent.binary_search(target).is_ok());
+        let in_isr = self.count_in_flight(|sent| isr_of(sent) == target.isr);
+        let has_channel = |directory| {
+            self.count_in_flight(|sent| isr_of(sent).contains(directory)) < CHANNELS_PER_DIRECTORY
+        };
+        in_partition < CHANNELS_PER_PARTITION
+            && in_isr < CHANNELS_PER_ISR
+            && target.isr.iter().all(has_channel)
+    }
+
+    /// Counts the requests in flight whose targets match.
+    fn count_in_flight(&self, matches: impl Fn(&[Target]) -> bool) -> usize {
+        self.in_flight.values().filter(|targets| matches(targets)).count()
     }
 
     /// Builds the next batch from the oldest sendable item and the items that can share its request.
@@ -209,4 +215,9 @@ impl<B: Batch> Destination<B> {
         self.in_flight.insert(channel, targets);
         Some((channel, batch))
     }
+}
+
+/// Returns the ISR that the targets of one request share.
+fn isr_of(targets: &[Target]) -> &[(BrokerId, Uuid)] {
+    targets.first().map_or(&[], |first| &first.isr)
 }

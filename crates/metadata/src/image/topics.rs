@@ -127,6 +127,15 @@ impl PartitionImage {
         self.directories.get(at).copied()
     }
 
+    /// Returns the ISR members with their log directories, sorted. A write with `acks=all` waits for these disks.
+    #[must_use]
+    pub fn isr_directories(&self) -> Vec<(BrokerId, Uuid)> {
+        let with_directory = |id: &BrokerId| (*id, self.directory_of(*id).unwrap_or(Uuid::ZERO));
+        let mut members: Vec<_> = self.isr.iter().map(with_directory).collect();
+        members.sort_unstable();
+        members
+    }
+
     /// Whether a reassignment is under way (KIP-455).
     #[must_use]
     pub fn is_reassigning(&self) -> bool {

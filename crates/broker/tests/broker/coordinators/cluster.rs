@@ -9,9 +9,12 @@ use ottla_protocol::messages as m;
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use ottla_protocol::{ErrorCode, Records};
 
-use ottla_test_node::node::{Client, Node, formatted_for};
+use ottla_test_node::node::{Client, Node, add_directory, formatted_for};
 
 const CONTROLLER_PORT: u16 = 9011;
+
+/// The setting that gives every node a second log directory.
+pub(crate) const TWO_DIRECTORIES: (&str, &str) = ("log.dirs", "/data,/more");
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Link {
@@ -87,6 +90,9 @@ impl Cluster {
             ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "100"),
         ];
         let disk = formatted_for(id, id == 1);
+        if more.contains(&TWO_DIRECTORIES) {
+            add_directory(&disk, id, "/more");
+        }
         let (node, mut tasks) =
             Node::prepare(&disk, &[&settings[..], more].concat(), usize::MAX).unwrap();
         let broker = node.broker.clone();

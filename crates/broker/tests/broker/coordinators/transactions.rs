@@ -8,7 +8,7 @@ use ottla_protocol::ids::{PartitionIndex, ProducerEpoch, ProducerId};
 use ottla_protocol::messages as m;
 use ottla_protocol::records::BatchOptions;
 
-use crate::coordinators::cluster::{Cluster, Sent, code, produce_request};
+use crate::coordinators::cluster::{Cluster, Sent, TWO_DIRECTORIES, code, produce_request};
 
 const TIMEOUT_MS: i32 = 8000;
 
@@ -131,6 +131,32 @@ fn markers_that_wait_for_replication_do_not_block_other_partitions() {
     cluster.pass(200);
     assert_eq!(completed(&cluster), 21);
     assert_eq!(cluster.log_end(3, "weak"), 40, "no marker was sent twice");
+}
+
+#[test]
+fn markers_that_wait_for_a_paused_directory_leave_connections_for_the_other_directory() {
+    let mut cluster = Cluster::start_with(&[TWO_DIRECTORIES]);
+    cluster.create(TRANSACTIONS_TOPIC, &[2]);
+    let topics = ["a", "b", "c", "d"];
+    topics.iter().for_each(|topic| cluster.create(topic, &[3]));
+    cluster.pass(1000);
+    let broker = &cluster.node(3).broker;
+    let is_paused = |topic: &&str| {
+        let replica = broker.partitions.get(broker.image().topic(topic).unwrap().id, 0).unwrap();
+        replica.directory().path == *"/more"
+    };
+    let (paused, healthy): (Vec<_>, Vec<_>) = topics.into_iter().partition(is_paused);
+    let in_order = paused.repeat(5).into_iter().chain([healthy[0]]).enumerate();
+    let producers: Vec<_> =
+        in_order.map(|(n, topic)| Producer::begin(&mut cluster, n, topic)).collect();
+    // These are the connections that the markers of one ISR may occupy.
+    cluster.stalled = |link| link.line == TrafficClass::Transactions && link.channel.0 < 4;
+    let _commits: Vec<_> = producers.iter().map(|p| p.commit(&cluster, 2)).collect();
+    cluster.pass(200);
+    assert_eq!(completed(&cluster), 1);
+    cluster.stalled = |_| false;
+    cluster.pass(200);
+    assert_eq!(completed(&cluster), 11);
 }
 
 #[test]
