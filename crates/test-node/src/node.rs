@@ -128,14 +128,17 @@ impl World {
         state.paused_dir = log_dir.map(|dir| (dir, state.millis - 5));
     }
 
-    /// The job that was submitted first. The replica changes and the background work of a paused directory wait,
-    /// because they would block.
+    /// The job that was submitted first. The replica changes, dead letters and background work of a paused directory
+    /// wait, because they would block.
     pub fn next_job(&self) -> Option<Job> {
         let WorldState { jobs, paused_dir, .. } = &mut *self.state.lock();
         let is_blocked = |job: &Job| {
             let paused = paused_dir.as_ref().map(|(path, _)| path);
             (job.queue() == JobQueue::Background
-                || matches!(job.sequence(), JobSequence::ReplicaChanges(_)))
+                || matches!(
+                    job.sequence(),
+                    JobSequence::ReplicaChanges(_) | JobSequence::DeadLetters(..)
+                ))
                 && job.directory().is_some_and(|directory| paused == Some(&directory.path))
         };
         jobs.remove(jobs.iter().position(|job| !is_blocked(job))?)

@@ -64,6 +64,9 @@ pub enum JobSequence {
     ReplicaChanges(Uuid),
     /// The truncations of the followers in the log directory with this id.
     Truncations(Uuid),
+    /// The dead letters from the log directory with the first id: their preparation, or their appends to the local
+    /// directory with the second id.
+    DeadLetters(Uuid, Option<Uuid>),
 }
 
 /// A unit of background work on one log directory, or one step of a cleaner or a mover.

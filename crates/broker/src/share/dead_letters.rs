@@ -5,7 +5,7 @@
 //! After a leader change, the new leader repeats the write for the records that are still Archiving.
 //!
 //! A share partition with such records has one [`Source`]. Each [`Destination`] has one write in progress, and the
-//! sources that arrive meanwhile share the next one.
+//! sources that arrive meanwhile share the next one. The steps for different log directories run in parallel.
 //!
 //! Kafka's counterpart is `ShareGroupDLQStateManager`.
 
@@ -22,14 +22,16 @@ use ottla_coordinator::{DeadLetters, ShareKey};
 use ottla_locks::Mutex;
 use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::ids::{Monotonic, Now};
+use ottla_replication::partition::Directory;
 use ottla_runtime::Scheduler;
 
 use self::batch::Batches;
 pub(crate) use self::denial::denial_message;
 use self::denial::{Denial, Denials};
 use self::target::{Creation, Creations, Destination, Target};
-use self::write::InProgress;
+use self::write::{Encoded, InProgress};
 use super::{FailureCounts, SharePartitionManager, SharedPartition};
+use crate::log::JobSequence;
 use crate::observability::health::NodeCause;
 use crate::observability::names::shortened;
 
@@ -43,12 +45,22 @@ const READ_RETRY_MS: i64 = 100;
 
 /// A step of writing dead letters that may block.
 pub struct DeadLetterWork {
-    key: ShareKey,
+    scope: Scope,
     step: Step,
+}
+
+/// The share partition that names a step, and the log directories that the step may wait for.
+#[derive(Clone)]
+struct Scope {
+    key: ShareKey,
+    source: Arc<Directory>,
+    /// The directory of the dead-letter partitions, if the step uses their local replicas.
+    destination: Option<Arc<Directory>>,
 }
 
 enum Step {
     Dispatch(Vec<Source>),
+    Append(Destination, Vec<Encoded>),
     CheckReplication(Destination),
 }
 
@@ -125,7 +137,17 @@ impl DeadLetterWork {
     /// Returns the first share partition whose records this step handles.
     #[must_use]
     pub fn key(&self) -> &ShareKey {
-        &self.key
+        &self.scope.key
+    }
+
+    pub(crate) fn sequence(&self) -> JobSequence {
+        let Scope { source, destination, .. } = &self.scope;
+        JobSequence::DeadLetters(source.id, destination.as_ref().map(|directory| directory.id))
+    }
+
+    /// Returns the log directory that the step reads or writes.
+    pub(crate) fn directory(&self) -> Arc<Directory> {
+        Arc::clone(self.scope.destination.as_ref().unwrap_or(&self.scope.source))
     }
 }
 
@@ -158,7 +180,12 @@ impl Source {
     }
 
     fn into_work(self) -> Box<DeadLetterWork> {
-        Box::new(DeadLetterWork { key: self.shared.key.clone(), step: Step::Dispatch(vec![self]) })
+        Box::new(DeadLetterWork { scope: self.scope(), step: Step::Dispatch(vec![self]) })
+    }
+
+    fn scope(&self) -> Scope {
+        let source = self.shared.partition.directory();
+        Scope { key: self.shared.key.clone(), source, destination: None }
     }
 
     /// Takes the share partition's new ranges. Ends the source if nothing is left to write.
@@ -201,16 +228,16 @@ impl SharePartitionManager {
     pub(crate) fn write_dead_letters(&self, work: DeadLetterWork) {
         match work.step {
             Step::Dispatch(sources) => self.dispatch(sources),
-            Step::CheckReplication(destination) => self.check_replication(&destination, work.key),
+            Step::Append(destination, batches) => {
+                self.append_batches(&destination, work.scope, batches);
+            }
+            Step::CheckReplication(destination) => self.check_replication(&destination, work.scope),
         }
     }
 
     fn submit_dispatch(&self, sources: Vec<Source>) {
-        if let Some(key) = sources.first().map(|source| source.shared.key.clone()) {
-            self.deps
-                .runtime
-                .submit(Box::new(DeadLetterWork { key, step: Step::Dispatch(sources) }));
-        }
+        let Some(scope) = sources.first().map(Source::scope) else { return };
+        self.deps.runtime.submit(Box::new(DeadLetterWork { scope, step: Step::Dispatch(sources) }));
     }
 
     /// Starts a write to each destination of `sources`, or queues them behind the one in progress.

@@ -120,6 +120,7 @@ impl BrokerJob {
                 JobSequence::ReplicaChanges(directory.id)
             }
             Work::Log(LogJob::Task(task)) => task.sequence(),
+            Work::Share(work) => work.sequence(),
             Work::Tiered(job) => match job.partition() {
                 Some(key) => JobSequence::Partition((key.topic_id, key.index)),
                 None => JobSequence::Remote,
@@ -147,6 +148,7 @@ impl BrokerJob {
             Work::Coordinator(CoordinatorJob::Backlog(_, directory))
             | Work::Node(NodeJob::ChangeReplicas(directory)) => Some(Arc::clone(directory)),
             Work::Log(LogJob::Task(task)) => task.directory().cloned(),
+            Work::Share(work) => Some(work.directory()),
             Work::Tiered(job) => job.directory().cloned(),
             _ => None,
         }

@@ -148,6 +148,7 @@ impl Job {
             Self::Replicate(fetched) => JobSequence::Fetcher(fetched.leader(), fetched.fetcher()),
             Self::Watch | Self::Clean | Self::Move | Self::Scrub => JobSequence::Health,
             Self::Log(task) => task.sequence,
+            Self::DeadLetters(work) => work.sequence(),
             Self::Remote(job) => match job.partition() {
                 Some(key) => JobSequence::Partition((key.topic_id, key.index)),
                 None => JobSequence::Remote,
@@ -165,6 +166,7 @@ impl Job {
             | Self::Committed(partition)
             | Self::Fetch(partition, _) => Some(partition.directory()),
             Self::Log(task) => task.directory().cloned(),
+            Self::DeadLetters(work) => Some(work.directory()),
             Self::Remote(job) => job.directory().cloned(),
             _ => None,
         }

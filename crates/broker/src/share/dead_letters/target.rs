@@ -7,10 +7,10 @@ use ottla_config::{BrokerConfig, keys};
 use ottla_coordinator::TopicPartition;
 use ottla_locks::Mutex;
 use ottla_metadata::{ControllerCommand, ControllerResponse, Image};
-use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::messages::CreateTopicsRequest;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
+use ottla_protocol::{ErrorCode, Uuid};
 use ottla_rpc::ControllerReply;
 use ottla_runtime::MetadataCache;
 
@@ -19,12 +19,13 @@ use super::{Source, WriteError};
 use crate::log::topic_config;
 use crate::share::{SharePartitionManager, settings};
 
-/// The dead-letter partitions that can share a write. A write ends when its slowest batch is replicated, so
-/// they must have the same ISR.
+/// The dead letters that can share a write. A write ends when its slowest batch is read and replicated, so they
+/// must need the same log directories.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Destination {
     pub(super) leader: BrokerId,
-    isr: Vec<BrokerId>,
+    isr: Vec<(BrokerId, Uuid)>,
+    source_directory: Uuid,
 }
 
 /// The dead-letter partition to write to, and its settings.
@@ -70,11 +71,11 @@ impl SharePartitionManager {
         let settings = topic_config::resolve(&image, &config, &name);
         let count = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX).max(1);
         let index = PartitionIndex(shared.key.partition.rem_euclid(count));
-        let led =
-            topic.partition(index).and_then(|found| Some((found.leader()?, found.isr.to_vec())));
-        let (leader, mut isr) =
+        let led = topic
+            .partition(index)
+            .and_then(|found| Some((found.leader()?, found.isr_directories())));
+        let (leader, isr) =
             led.ok_or_else(|| WriteError::Retriable(format!("{name}-{} has no leader", index.0)))?;
-        isr.sort_unstable();
         let bytes = |limit: i32| usize::try_from(limit).unwrap_or(0);
         let batch_bytes_max = settings.max_message_bytes.min(settings.segment_bytes) as usize;
         let target = Target {
@@ -84,7 +85,8 @@ impl SharePartitionManager {
             batch_bytes_max,
             record_bytes_max: batch_bytes_max.min(bytes(settings.max_decompressed_message_bytes)),
         };
-        Ok((Destination { leader, isr }, target))
+        let source_directory = shared.partition.directory().id;
+        Ok((Destination { leader, isr, source_directory }, target))
     }
 
     /// Requests the creation of a topic, unless a request is in flight.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_config::keys;
-use ottla_coordinator::{ShareKey, TopicPartition};
+use ottla_coordinator::TopicPartition;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset};
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::messages::{ProduceRequest, ProduceResponse};
@@ -18,7 +18,7 @@ use ottla_runtime::wait::{Waiter, Wake};
 use super::batch::{Batches, Parts};
 use super::denial::Denial;
 use super::target::{Destination, Target};
-use super::{DeadLetterWork, DeadLetterWriter, Source, Step, WriteError};
+use super::{DeadLetterWork, DeadLetterWriter, Scope, Source, Step, WriteError};
 use crate::log::append::{BatchValidator, Failure};
 use crate::share::SharePartitionManager;
 
@@ -49,7 +49,7 @@ struct Appended {
     end: Offset,
 }
 
-struct Encoded {
+pub(super) struct Encoded {
     partition: TopicPartition,
     records: Bytes,
     parts: Parts,
@@ -122,17 +122,15 @@ impl SharePartitionManager {
                 result => self.complete_batch(&destination, parts, &result.map(drop)),
             }
         }
-        match encoded
-            .first()
-            .and_then(|batch| batch.parts.first())
-            .map(|(source, _)| source.shared.key.clone())
-        {
-            None => self.end_write(&destination),
-            Some(key) if destination.leader == self.deps.cache.node_id() => {
-                self.append_batches(&destination, key, encoded)
-            }
-            Some(_) => self.send_batches(destination, channel, encoded),
+        let Some(first) = encoded.first() else { return self.end_write(&destination) };
+        let Some((source, _)) = first.parts.first() else { return self.end_write(&destination) };
+        if destination.leader != self.deps.cache.node_id() {
+            return self.send_batches(destination, channel, encoded);
         }
+        let directory = self.local_replica(&first.partition).ok().map(|it| it.directory());
+        let scope = Scope { destination: directory, ..source.scope() };
+        let step = Step::Append(destination, encoded);
+        self.deps.runtime.submit(Box::new(DeadLetterWork { scope, step }));
     }
 
     fn send_batches(&self, destination: Destination, channel: Channel, batches: Vec<Encoded>) {
@@ -171,7 +169,12 @@ impl SharePartitionManager {
         self.call_broker(route, to, PRODUCE_VERSION, &request, timeout, on_response);
     }
 
-    fn append_batches(&self, destination: &Destination, key: ShareKey, batches: Vec<Encoded>) {
+    pub(super) fn append_batches(
+        &self,
+        destination: &Destination,
+        scope: Scope,
+        batches: Vec<Encoded>,
+    ) {
         let mut all = Vec::new();
         for Encoded { partition, records, parts } in batches {
             match self.append_batch(&partition, &records) {
@@ -180,14 +183,23 @@ impl SharePartitionManager {
             }
         }
         let timeout = self.deps.cache.duration(keys::REQUEST_TIMEOUT_MS);
-        self.await_replication(destination, key, all, self.deps.runtime.monotonic().plus(timeout));
+        self.await_replication(
+            destination,
+            scope,
+            all,
+            self.deps.runtime.monotonic().plus(timeout),
+        );
     }
 
-    fn append_batch(&self, to: &TopicPartition, records: &[u8]) -> Result<Appended, WriteError> {
+    fn local_replica(&self, to: &TopicPartition) -> Result<Arc<Partition>, WriteError> {
         let image = self.deps.cache.image();
         let topic = image.topic(&to.topic).ok_or(ErrorCode::UnknownTopicOrPartition);
         let partition = topic.and_then(|topic| self.deps.partitions.find(topic, to.partition));
-        let partition = partition.map_err(|error| WriteError::new(error, error.to_string()))?;
+        partition.map_err(|error| WriteError::new(error, error.to_string()))
+    }
+
+    fn append_batch(&self, to: &TopicPartition, records: &[u8]) -> Result<Appended, WriteError> {
+        let partition = self.local_replica(to)?;
         partition.check_in_sync()?;
         let (validator, now) = (&mut BatchValidator::default(), self.deps.runtime.now());
         match self.deps.logs.append_batch(
@@ -208,7 +220,7 @@ impl SharePartitionManager {
         }
     }
 
-    pub(super) fn check_replication(&self, destination: &Destination, key: ShareKey) {
+    pub(super) fn check_replication(&self, destination: &Destination, scope: Scope) {
         let replication = self
             .dead_letters
             .writes
@@ -217,7 +229,7 @@ impl SharePartitionManager {
             .and_then(|write| write.replication.take());
         if let Some(Replication { batches, deadline, waiter }) = replication {
             waiter.spend();
-            self.await_replication(destination, key, batches, deadline);
+            self.await_replication(destination, scope, batches, deadline);
         }
     }
 
@@ -225,7 +237,7 @@ impl SharePartitionManager {
     fn await_replication(
         &self,
         destination: &Destination,
-        key: ShareKey,
+        scope: Scope,
         appended: Vec<(Appended, Parts)>,
         deadline: Monotonic,
     ) {
@@ -233,7 +245,7 @@ impl SharePartitionManager {
         let wake = Arc::new(CommitWake {
             runtime: Arc::clone(runtime),
             destination: destination.clone(),
-            key,
+            scope,
         });
         let (waiter, mut batches) = (Waiter::new(wake.clone()), Vec::new());
         for (batch, parts) in appended {
@@ -306,13 +318,13 @@ impl Appended {
 struct CommitWake {
     runtime: Arc<dyn Scheduler<Box<DeadLetterWork>>>,
     destination: Destination,
-    key: ShareKey,
+    scope: Scope,
 }
 
 impl Wake for CommitWake {
     fn wake(&self) {
         let step = Step::CheckReplication(self.destination.clone());
-        self.runtime.submit(Box::new(DeadLetterWork { key: self.key.clone(), step }));
+        self.runtime.submit(Box::new(DeadLetterWork { scope: self.scope.clone(), step }));
     }
 }
 

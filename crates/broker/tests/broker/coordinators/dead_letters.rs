@@ -7,7 +7,7 @@ use ottla_protocol::ids::{PartitionIndex, Timestamp};
 use ottla_protocol::records::{BatchBuilder, BatchOptions, WalkLimits, batches, records};
 use ottla_protocol::{Records, messages as m};
 
-use super::cluster::{Cluster, Link, produce_request};
+use super::cluster::{Cluster, Link, TWO_DIRECTORIES, produce_request};
 use super::interrupted::alter_offsets;
 use super::shares::topic_id;
 
@@ -187,6 +187,45 @@ fn scattered_rejections_form_one_batch_and_are_archived_when_it_is_replicated() 
         cluster.pass(20);
         assert_eq!(member.lag(&mut cluster), 0, "leader {leader}");
         assert_eq!(written(&mut cluster, leader), [Vec::from_iter((0..RECORDS).step_by(2))]);
+    }
+}
+
+#[test]
+fn dead_letters_for_a_paused_directory_delay_none_for_another_directory_of_that_broker() {
+    for leader in [2, 1] {
+        let mut cluster = prepare(Cluster::start_with(&[TWO_DIRECTORIES]), 1, &[leader]);
+        let replica = |cluster: &Cluster, topic: &str| {
+            let broker = &cluster.node(leader).broker;
+            broker.partitions.get(broker.image().topic(topic).unwrap().id, 0).unwrap()
+        };
+        // The source and its share state are on the first directory of node 1.
+        let candidates = [DLQ, "dlq.second", "dlq.third"];
+        for topic in &candidates[1..] {
+            create_dead_letter_topic(&mut cluster, topic, &[leader]);
+        }
+        cluster.pass(1000);
+        let topic_in = |path: &str| {
+            let is_there = |topic: &&&str| replica(&cluster, topic).directory().path == *path;
+            *candidates.iter().find(is_there).unwrap()
+        };
+        let (healthy_topic, paused_topic) = (topic_in("/data"), topic_in("/more"));
+        let mut waiting = Member::new(&mut cluster, "a", paused_topic);
+        let mut healthy = Member::new(&mut cluster, "b", healthy_topic);
+        cluster.node(leader).world.set_paused_dir(Some("/more".into()));
+        if leader == 2 {
+            cluster.stalled = |link| carries_dead_letters(link) && link.channel.0 == 0;
+        }
+        waiting.acknowledge(&mut cluster, 0, &[REJECT; RECORDS as usize]);
+        cluster.pass(100);
+        healthy.acknowledge(&mut cluster, 0, &[REJECT; RECORDS as usize]);
+        cluster.pass(100);
+        let ends =
+            |cluster: &Cluster| [paused_topic, healthy_topic].map(|it| cluster.log_end(leader, it));
+        assert_eq!(ends(&cluster), [0, RECORDS], "leader {leader}");
+        cluster.node(leader).world.set_paused_dir(None);
+        cluster.stalled = |_| false;
+        cluster.pass(100);
+        assert_eq!(ends(&cluster), [RECORDS; 2], "leader {leader}");
     }
 }
 
