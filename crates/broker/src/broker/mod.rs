@@ -233,6 +233,8 @@ impl Broker {
         self.quotas.report_throttled(&self.observability.health, now);
         self.logs.disk_monitor.report_offline_directories(now);
         self.logs.report_unopened(now);
+        self.logs.cleaner.replace_blocked_workers();
+        self.logs.moves.start_workers();
         self.publisher.report_stale_metadata(&self.observability.health);
         self.publisher.mirrors.report(&self.partitions, &self.observability.health, now);
         self.tiered.report_problems(&self.observability.health, now);

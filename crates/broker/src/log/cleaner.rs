@@ -1,5 +1,6 @@
 //! The log cleaner. Each of `log.cleaner.threads` workers compacts one log at a time, the dirtiest first, in
-//! small steps. The workers share the buffer and the I/O limit.
+//! small steps. The workers share the buffer and the I/O limit. While one waits for a paused disk, a further worker
+//! takes its place.
 //!
 //! As in Kafka, retention waits for a log's compaction: deleting a source segment would discard its progress.
 
@@ -21,6 +22,7 @@ use ottla_storage::{
 
 pub use self::monitor::{CleanerStatus, UncleanableLogs};
 use self::monitor::{Failure, Monitor};
+use super::blocked_workers::{BlockedWorkers, RunningSteps};
 use super::checkpoints::Checkpoints;
 use super::claims::{Claim, LogName, log_name};
 use super::context::LogContext;
@@ -49,6 +51,7 @@ pub(crate) struct Cleaner {
     retention: Arc<Retention>,
     moves: Arc<MoveTable>,
     state: Mutex<State>,
+    steps: RunningSteps,
     throttle: Throttle,
     monitor: Monitor,
 }
@@ -108,6 +111,7 @@ impl Cleaner {
             retention: Arc::clone(retention),
             moves: Arc::clone(moves),
             state: Mutex::default(),
+            steps: RunningSteps::default(),
             throttle: Throttle::default(),
             monitor: Monitor::new(Arc::clone(&ctx.health), ctx.runtime.monotonic()),
         }
@@ -119,11 +123,19 @@ impl Cleaner {
 
     /// Starts the workers that `log.cleaner.threads` calls for. One always runs, to notice changed settings.
     pub(crate) fn start_workers(&self) {
-        let wanted = 0..threads(&self.ctx.cache.config()).max(1);
+        let blocked = self.steps.blocked(&self.ctx);
+        let wanted = 0..workers(&self.ctx.cache.config(), &blocked).max(1);
         let mut state = self.state.lock();
         let started: Vec<_> = wanted.filter(|worker| state.workers.insert(*worker)).collect();
         drop(state);
         started.into_iter().for_each(|worker| self.ctx.submit_step(0, Task::Clean(worker)));
+    }
+
+    /// Starts a further worker for each one that waits for a paused disk.
+    pub(crate) fn replace_blocked_workers(&self) {
+        if self.steps.blocked(&self.ctx).count > 0 {
+            self.start_workers();
+        }
     }
 
     /// Aborts a partition's compaction and discards its cleaner offset, because its log is being replaced.
@@ -178,12 +190,15 @@ impl Cleaner {
     pub(super) fn run_worker(&self, worker: usize) {
         self.start_workers();
         let config = Arc::clone(&self.ctx.cache.config());
-        let threads = threads(&config);
-        if worker < threads && !self.state.lock().reserved.contains_key(&worker) {
-            self.start_compaction(worker, &config);
-        }
-        let wait_ms = self.continue_compaction(worker, &config);
-        if worker < threads.max(1) {
+        let blocked = self.steps.blocked(&self.ctx);
+        let is_needed = worker < workers(&config, &blocked);
+        let wait_ms = self.steps.run(&self.ctx, worker, || {
+            if is_needed && !self.state.lock().reserved.contains_key(&worker) {
+                self.start_compaction(worker, &config, &blocked);
+            }
+            self.continue_compaction(worker, is_needed, &config)
+        });
+        if is_needed || worker == 0 {
             let backoff_ms = config.get(keys::LOG_CLEANER_BACKOFF_MS).max(1);
             self.ctx.submit_step(wait_ms.unwrap_or(backoff_ms), Task::Clean(worker));
         } else {
@@ -193,7 +208,12 @@ impl Cleaner {
 
     /// Runs a step of the worker's compaction. Returns the delay before the next step, in milliseconds; `None`
     /// if the worker should back off.
-    fn continue_compaction(&self, worker: usize, config: &BrokerConfig) -> Option<i64> {
+    fn continue_compaction(
+        &self,
+        worker: usize,
+        is_needed: bool,
+        config: &BrokerConfig,
+    ) -> Option<i64> {
         let name = self.state.lock().reserved.get(&worker)?.clone();
         let claim = self.ctx.claims.claim(name.clone());
         let paused = self.state.lock().paused.remove(&name);
@@ -201,7 +221,7 @@ impl Cleaner {
             // Start again if the settings leave less memory for this worker, or none. Give way to a move, which
             // could copy an old value and then miss the tombstone that this compaction removes.
             Some(current)
-                if worker >= threads(config)
+                if !is_needed
                     || current.buffer_bytes > self.buffer_share(config)
                     || !current.partition.topic_settings().cleanup_policy.compact
                     || self.moves.has(id(&current.partition)) =>
@@ -337,11 +357,11 @@ impl Cleaner {
     }
 
     /// Reserves the dirtiest log that is due, and starts compacting it.
-    fn start_compaction(&self, worker: usize, config: &BrokerConfig) {
+    fn start_compaction(&self, worker: usize, config: &BrokerConfig, blocked: &BlockedWorkers) {
         let buffer_bytes = self.buffer_share(config);
         let rules =
             |partition: &Partition| rules(&partition.topic_settings(), config, buffer_bytes);
-        for partition in self.due_logs(rules, threads(config)) {
+        for partition in self.due_logs(rules, workers(config, blocked), blocked) {
             let name = log_name(&partition);
             let mut state = self.state.lock();
             if state.is_reserved(&name) {
@@ -372,6 +392,7 @@ impl Cleaner {
         &self,
         rules: impl Fn(&Partition) -> CleanRules,
         workers: usize,
+        blocked: &BlockedWorkers,
     ) -> Vec<Arc<Partition>> {
         let monitor = &self.monitor;
         let now = self.ctx.runtime.now();
@@ -383,7 +404,8 @@ impl Cleaner {
             self.ctx.partitions.matching(|it| it.topic_settings().cleanup_policy.compact)
         {
             let log = id(&partition);
-            if self.state.lock().is_reserved(&log_name(&partition)) {
+            let is_reserved = self.state.lock().is_reserved(&log_name(&partition));
+            if is_reserved || blocked.is_paused(&partition.directory()) {
                 has_work.insert(log, true);
                 continue;
             }
@@ -527,5 +549,13 @@ fn rules(topic: &TopicSettings, config: &BrokerConfig, buffer_bytes: u64) -> Cle
         delete_retention_ms: topic.delete_retention_ms,
         buffer_bytes,
         load_factor: config.get(keys::LOG_CLEANER_IO_BUFFER_LOAD_FACTOR),
+    }
+}
+
+/// Returns the number of workers that [`threads`] calls for, including the blocked ones.
+fn workers(config: &BrokerConfig, blocked: &BlockedWorkers) -> usize {
+    match threads(config) {
+        0 => 0,
+        threads => threads + blocked.count,
     }
 }

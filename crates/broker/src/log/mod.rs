@@ -18,6 +18,7 @@
 
 pub(crate) mod append;
 mod assignments;
+mod blocked_workers;
 mod checkpoints;
 mod claims;
 mod cleaner;

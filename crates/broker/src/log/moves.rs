@@ -25,6 +25,7 @@ use self::future_log::{CHUNK_BYTES, FutureLog};
 pub(super) use self::table::MoveTable;
 use self::table::{ClaimedMove, FutureReplica, NextAction};
 use super::assignments::Assignments;
+use super::blocked_workers::RunningSteps;
 use super::checkpoints::Checkpoints;
 use super::cleaner::Cleaner;
 use super::context::LogContext;
@@ -67,6 +68,7 @@ pub(crate) struct Moves {
     cleaner: Arc<Cleaner>,
     assignments: Arc<Assignments>,
     table: Arc<MoveTable>,
+    steps: RunningSteps,
     throttle: Throttle,
 }
 
@@ -86,6 +88,7 @@ impl Moves {
             cleaner: Arc::clone(cleaner),
             assignments: Arc::clone(assignments),
             table: Arc::clone(table),
+            steps: RunningSteps::default(),
             throttle: Throttle::default(),
         }
     }
@@ -115,14 +118,20 @@ impl Moves {
         self.table.stop(self.ctx.runtime.now());
     }
 
-    /// Starts workers until each move has one, or `num.replica.alter.log.dirs.threads` are running.
+    /// Starts workers until each move has one, or `num.replica.alter.log.dirs.threads` are running. Workers that wait for
+    /// a paused disk do not count.
     pub(crate) fn start_workers(&self) {
+        let workers_max = self.threads() + self.steps.blocked(&self.ctx).count;
+        let started = self.table.add_workers(workers_max);
+        started.into_iter().for_each(|worker| self.ctx.submit_step(0, Task::Move(worker)));
+    }
+
+    fn threads(&self) -> usize {
         let threads = match self.ctx.cache.config().get(keys::NUM_REPLICA_ALTER_LOG_DIRS_THREADS) {
             Some(threads) => usize::try_from(threads).unwrap_or(0),
             None => self.ctx.directories.iter().filter(|dir| dir.holds_replicas()).count(),
         };
-        let started = self.table.add_workers(threads.max(1));
-        started.into_iter().for_each(|worker| self.ctx.submit_step(0, Task::Move(worker)));
+        threads.max(1)
     }
 
     /// Resumes the moves whose future logs the previous process left. Call it after the partitions are open
@@ -202,9 +211,13 @@ impl Moves {
 
     /// Runs one step of one move, and schedules the next.
     pub(super) fn run_worker(&self, worker: usize) {
-        let next = self.table.take(worker, &self.ctx.partitions, self.ctx.runtime.monotonic());
+        let blocked = self.steps.blocked(&self.ctx);
+        let now = self.ctx.runtime.monotonic();
+        let next = self.table.take(worker, self.threads(), &blocked, &self.ctx.partitions, now);
         let wait_ms = match next {
-            NextAction::Step(claimed) => self.run_step(worker, *claimed),
+            NextAction::Step(claimed) => {
+                self.steps.run(&self.ctx, worker, || self.run_step(worker, *claimed))
+            }
             NextAction::Wait(until) => self.ctx.millis_until(until).max(1),
             NextAction::Exit => return,
         };

@@ -10,6 +10,7 @@ use ottla_replication::Partitions;
 use ottla_replication::partition::{Directory, Partition, PartitionId};
 
 use super::future_log::FutureLog;
+use crate::log::blocked_workers::BlockedWorkers;
 use crate::log::id;
 
 /// A turn ends after this many times the move's initial lag. That suffices unless the partition's producers are
@@ -139,14 +140,15 @@ impl MoveTable {
     }
 
     pub(in crate::log) fn future_replicas(&self) -> Vec<FutureReplica> {
-        let state = self.state.lock();
-        let describe = |entry: &Move| {
-            let Progress { directory, bytes, end } = entry.progress?;
-            let lag = entry.partition.log_end_offset().0.saturating_sub(end.0).max(0);
-            let partition = Arc::clone(&entry.partition);
-            Some(FutureReplica { partition, directory, bytes, lag })
+        let opened = |entry: &Move| Some((Arc::clone(&entry.partition), entry.progress?));
+        let moves: Vec<_> = self.state.lock().moves.values().filter_map(opened).collect();
+        // A paused disk may hold a partition's lock, so the table must be unlocked by now.
+        let describe = |(partition, progress): (Arc<Partition>, Progress)| {
+            let Progress { directory, bytes, end } = progress;
+            let lag = partition.log_end_offset().0.saturating_sub(end.0).max(0);
+            FutureReplica { partition, directory, bytes, lag }
         };
-        state.moves.values().filter_map(describe).collect()
+        moves.into_iter().map(describe).collect()
     }
 
     /// Closes the future logs. No step may be running. The moves resume when the broker restarts.
@@ -162,16 +164,18 @@ impl MoveTable {
         }
     }
 
-    /// Claims the first move that is due, taking its future log.
+    /// Claims the first move that is due and needs no paused directory, taking its future log.
     pub(super) fn take(
         &self,
         worker: usize,
+        threads: usize,
+        blocked: &BlockedWorkers,
         partitions: &Partitions,
         now: Monotonic,
     ) -> NextAction {
         let State { workers, moves, .. } = &mut *self.state.lock();
-        let has_spare_worker = workers.len() > moves.len();
-        let free = moves.values_mut().filter(|entry| !entry.is_taken);
+        let has_spare_worker = workers.len() > moves.len().min(threads + blocked.count);
+        let free = moves.values_mut().filter(|entry| !entry.is_taken && !entry.is_paused(blocked));
         // Among the moves that are due, those that begin, switch or end go before those that copy.
         let next =
             free.min_by_key(|entry| (entry.due.max(now), entry.is_copying(partitions), entry.turn));
@@ -242,6 +246,10 @@ impl MoveTable {
 }
 
 impl Move {
+    fn is_paused(&self, blocked: &BlockedWorkers) -> bool {
+        blocked.is_paused(&self.target) || blocked.is_paused(&self.partition.directory())
+    }
+
     /// Whether the next step copies records, rather than beginning, switching or abandoning a future log.
     fn is_copying(&self, partitions: &Partitions) -> bool {
         let (topic, index) = id(&self.partition);

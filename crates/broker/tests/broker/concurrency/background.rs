@@ -160,13 +160,17 @@ impl Fixture {
 
     /// Starts moving partition 0 to the other directory.
     fn start_move(&self, name: &str) {
+        self.start_move_to(name, if self.directory(name) == DIR { MORE } else { DIR });
+    }
+
+    fn start_move_to(&self, name: &str, path: &str) {
         let topic = alter_replica_log_dirs_request::AlterReplicaLogDirTopic {
             name: name.into(),
             partitions: vec![0],
             ..Default::default()
         };
         let dir = alter_replica_log_dirs_request::AlterReplicaLogDir {
-            path: if self.directory(name) == DIR { MORE } else { DIR }.into(),
+            path: path.into(),
             topics: vec![topic],
             ..Default::default()
         };
@@ -286,6 +290,63 @@ fn a_hung_directory_delays_no_other_directory_and_builds_no_backlog() {
         let backlog = &fixture.jobs.lock().0;
         assert!(backlog.len() <= 7, "more than one job of each kind: {backlog:?}");
     });
+}
+
+#[test]
+fn a_cleaner_that_waits_for_a_paused_directory_is_replaced_until_it_continues() {
+    let fixture = Fixture::new(&[]).with_dirty_log();
+    fixture.create("healthy", 1, &COMPACTED);
+    let paused = fixture.directory("t");
+    assert_ne!(paused, fixture.directory("healthy"));
+    fixture.while_hung(
+        || fixture.run_all(is_cleaner),
+        || {
+            fixture.node.world.set_paused_dir(Some(paused.into()));
+            fixture.produce("healthy", 0..100);
+            for _ in 0..20 {
+                fixture.tick(1000);
+                fixture.run_all(|job| !is_in(job, paused));
+            }
+            assert!(fixture.numbers("healthy").len() < 50, "the healthy log was not compacted");
+            fixture.node.world.set_paused_dir(None);
+        },
+    );
+    (0..5).for_each(|_| fixture.pass(1000));
+    assert!(fixture.numbers("t").len() < 50);
+    fixture.tick(1000);
+    assert!(!fixture.run_one(|job| job.sequence() == JobSequence::Cleaner(1)));
+    assert!(fixture.run_one(|job| job.sequence() == JobSequence::Cleaner(0)));
+}
+
+#[test]
+fn a_move_to_a_paused_directory_delays_no_move_between_other_directories() {
+    const PAUSED: &str = "/paused";
+    let settings =
+        [("log.dirs", "/data,/more,/paused"), ("num.replica.alter.log.dirs.threads", "1")];
+    let fixture = Fixture::start(formatted_with(&[DIR, MORE, PAUSED]), &settings);
+    let path = |name| fixture.partition(name).directory().path.clone();
+    let names = ["a", "b", "c"];
+    names.iter().for_each(|name| fixture.create(name, 1, &[]));
+    names.iter().for_each(|name| fixture.produce(name, 0..10));
+    let [to_paused, healthy, from_paused] =
+        [DIR, MORE, PAUSED].map(|dir| *names.iter().find(|it| path(it) == Path::new(dir)).unwrap());
+    fixture.start_move_to(to_paused, PAUSED);
+    fixture.while_hung(
+        || fixture.run_all(is_mover),
+        || {
+            fixture.node.world.set_paused_dir(Some(PAUSED.into()));
+            fixture.start_move_to(from_paused, DIR);
+            fixture.start_move_to(healthy, DIR);
+            for _ in 0..30 {
+                fixture.tick(1000);
+                fixture.run_all(|job| !is_in(job, PAUSED));
+            }
+            assert_eq!([path(healthy), path(from_paused)], [DIR, PAUSED].map(Path::new));
+            fixture.node.world.set_paused_dir(None);
+        },
+    );
+    (0..10).for_each(|_| fixture.pass(1000));
+    assert_eq!([path(to_paused), path(from_paused)], [PAUSED, DIR].map(Path::new));
 }
 
 #[test]
