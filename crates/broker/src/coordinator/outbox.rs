@@ -176,9 +176,11 @@ impl<B: Batch> Destination<B> {
         let has_channel = |directory| {
             self.count_in_flight(|sent| isr_of(sent).contains(directory)) < CHANNELS_PER_DIRECTORY
         };
+        // The requests in a healthy directory may all be waiting for another member of their ISRs.
+        let is_first_of_isr = in_isr == 0;
         in_partition < CHANNELS_PER_PARTITION
             && in_isr < CHANNELS_PER_ISR
-            && target.isr.iter().all(has_channel)
+            && (is_first_of_isr || target.isr.iter().all(has_channel))
     }
 
     /// Counts the requests in flight whose targets match.

@@ -26,7 +26,7 @@ use crate::share::SharePartitionManager;
 const PRODUCE_VERSION: i16 = 11;
 
 /// The maximum connections to one broker. Further destinations share them.
-const CHANNELS: u8 = 16;
+const CHANNELS: u8 = 64;
 
 /// The write that occupies a destination.
 pub(super) struct InProgress {

@@ -160,6 +160,29 @@ fn markers_that_wait_for_a_paused_directory_leave_connections_for_the_other_dire
 }
 
 #[test]
+fn markers_that_wait_for_one_follower_in_many_isrs_leave_a_connection_for_another_isr() {
+    let mut cluster = Cluster::start();
+    cluster.create(TRANSACTIONS_TOPIC, &[2]);
+    cluster.create("healthy", &[3, 1]);
+    let mut topics = Vec::new();
+    for replicas in [&[3, 4][..], &[3, 4, 1], &[3, 4, 2], &[3, 4, 1, 2]].repeat(4) {
+        let topic = format!("weak{}", topics.len());
+        cluster.create(&topic, replicas);
+        topics.push(topic);
+    }
+    topics.push("healthy".to_owned());
+    let producers: Vec<_> =
+        topics.iter().enumerate().map(|(n, it)| Producer::begin(&mut cluster, n, it)).collect();
+    cluster.stalled = |link| link.from == 4 && link.line == TrafficClass::Replicas;
+    for producer in &producers {
+        cluster.receive(producer.commit(&cluster, 2));
+    }
+    cluster.pass(200);
+    assert_eq!(cluster.outstanding(|link| link.line == TrafficClass::Transactions), 16);
+    assert_eq!(completed(&cluster), 1);
+}
+
+#[test]
 fn the_markers_of_the_coordinators_own_partitions_complete_with_their_own_commit() {
     let mut cluster = Cluster::start();
     cluster.create(TRANSACTIONS_TOPIC, &[2, 1, 3]);
