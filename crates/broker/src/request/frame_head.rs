@@ -15,6 +15,7 @@ use ottla_replication::Partitions;
 use ottla_replication::partition::{Directory, PAUSE_PATIENCE};
 use ottla_runtime::MetadataCache;
 
+use super::api;
 use super::slow_disks::SLOW_AFTER;
 use crate::Env;
 
@@ -82,16 +83,19 @@ pub(super) fn slow_directory(
     recent_topics: impl FnOnce() -> Vec<Uuid>,
 ) -> Option<usize> {
     let key = i16::from_be_bytes(*head.first_chunk()?);
-    match ApiKeys::from_key(key)? {
-        ApiKeys::Produce if !local.env.has_blocked_threads() => None,
-        ApiKeys::Produce => produced_directory(local, head, &recent_topics()),
-        // A Fetch request releases its frame before it waits, and a Metadata request waits for no log directory.
-        ApiKeys::Fetch | ApiKeys::Metadata => None,
-        _ => {
-            let is_paused = |it: &Arc<Directory>| local.env.disk_pause(&it.path) >= PAUSE_PATIENCE;
-            local.directories.iter().any(is_paused).then_some(local.directories.len())
+    let row = api::find(ApiKeys::from_key(key)?)?;
+    if row.api == ApiKeys::Produce {
+        if !local.env.has_blocked_threads() {
+            return None;
         }
+        return produced_directory(local, head, &recent_topics());
     }
+    // A Fetch request releases its frame before it waits. Metadata and the controller's APIs need no partition's log.
+    if row.forwarded || matches!(row.api, ApiKeys::Fetch | ApiKeys::Metadata | ApiKeys::Envelope) {
+        return None;
+    }
+    let is_paused = |it: &Arc<Directory>| local.env.disk_pause(&it.path) >= PAUSE_PATIENCE;
+    local.directories.iter().any(is_paused).then_some(local.directories.len())
 }
 
 /// Returns the position of the slow directory that a Produce request is likely to write to. If the request has further

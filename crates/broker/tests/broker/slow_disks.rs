@@ -500,13 +500,14 @@ fn the_other_requests_that_may_wait_for_a_paused_disk_share_one_part_of_the_memo
         encode_request(8, 1, None, &m::OffsetCommitRequest::default()),
         encode_request(11, 1, None, &FetchRequest::default()),
         encode_request(9, 1, None, &m::MetadataRequest::default()),
+        encode_request(7, 1, None, &m::CreateTopicsRequest::default()),
     ]
     .map(|frame| frame.unwrap().bytes.slice(4..));
     let parts = || frames.each_ref().map(|frame| client.connection.slow_directory(frame));
-    assert_eq!(parts(), [None; 4]);
+    assert_eq!(parts(), [None; 5]);
     during_pause(&node, &paused, || {
         let own_part = Some(node.broker.directories().len());
-        assert_eq!(parts(), [own_part, own_part, None, None]);
+        assert_eq!(parts(), [own_part, own_part, None, None, None]);
     });
 }
 
