@@ -43,7 +43,7 @@ pub(super) struct Claim<'a> {
 }
 
 impl Claims {
-    /// Blocks until the earlier claims on the log are released. A thread may hold only one claim.
+    /// Blocks until the earlier claims on the log are released. A thread may hold only one claim of a table.
     pub(super) fn claim(&self, name: LogName) -> Claim<'_> {
         let claim = self.enqueue(name);
         self.tickets.wait_until(None, |all| claim.is_held(all));

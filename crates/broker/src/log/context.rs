@@ -33,6 +33,8 @@ pub(super) struct LogContext {
     /// The checkpoints of the previous process, in the order of `directories`.
     pub(super) recovery: Vec<RecoveryState>,
     pub(super) claims: Claims,
+    /// The logs that have moved, while their old directory still has a log of that name.
+    pub(super) vacating: Claims,
     /// Set once startup has opened its logs. A log opened later is recovered even after a clean shutdown.
     pub(super) is_serving: AtomicBool,
     pub(super) postponed: Postponed,

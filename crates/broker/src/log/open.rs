@@ -153,9 +153,12 @@ impl LogManager {
         if waits_for_disk {
             return self.postpone(topic, index, &OpenError::Hung);
         }
-        let Some(_claim) = self.ctx.claims.try_claim(name, timeout) else {
+        let Some(_claim) = self.ctx.claims.try_claim(name.clone(), timeout) else {
             return self.postpone(topic, index, &OpenError::Claimed);
         };
+        if self.ctx.vacating.try_claim(name, timeout).is_none() {
+            return self.postpone(topic, index, &OpenError::Claimed);
+        }
         self.open_claimed(new, &self.proof.constrain(topic.id, config));
     }
 

@@ -1,7 +1,7 @@
 //! Replaces a replica's log with its future log, while producers keep writing.
 //!
-//! 1. The partition's flushes are suspended. The future log is synced, so it holds every record that the
-//!    replica has synced, and its log start offset is checkpointed in its directory.
+//! 1. The future log's start offset is checkpointed in its directory. The partition's flushes are suspended, and
+//!    the future log is synced, so it holds every record that the replica has synced.
 //! 2. The records that arrived during those fsyncs are copied while appends continue.
 //! 3. Under the partition's lock and without an fsync, the last records are copied, and the future log is
 //!    renamed and replaces the current log.
@@ -20,7 +20,7 @@ use super::Moves;
 use super::error::MoveResult;
 use super::future_log::{CHUNK_BYTES, FutureLog, copy_tail, was_copied_again};
 use crate::log::checkpoints::ReplacedLog;
-use crate::log::claims::{Claim, log_name};
+use crate::log::claims::log_name;
 use crate::log::repair::request_repair;
 use crate::log::{LogJob, id};
 
@@ -38,24 +38,6 @@ impl Moves {
             // A re-created topic may have the log's name by now. The next step ends the move.
             return Ok(false);
         }
-        partition.suspend_flushes();
-        let switched = self.switch_suspended(partition, future, &claim);
-        if partition.release_flushes() {
-            self.ctx.runtime.submit(LogJob::Flush(Arc::clone(partition)));
-        }
-        switched
-    }
-
-    fn switch_suspended(
-        &self,
-        partition: &Arc<Partition>,
-        future: &mut FutureLog,
-        claim: &Claim<'_>,
-    ) -> MoveResult<bool> {
-        let now = self.ctx.runtime.now();
-        future.catch_up(partition, now)?;
-        future.sync(now)?;
-        future.catch_up(partition, now)?;
         let (old, target) = (partition.directory(), Arc::clone(&future.target));
         // Until the new name is durable, a crash may restore either log, so both directories' checkpoints must
         // list the replica. The target writes none meanwhile. The source lists a `ReplacedLog` instead, so that
@@ -63,9 +45,15 @@ impl Moves {
         let mut checkpoints = target.lock_checkpoints();
         // The target may be left with an entry for a log that it does not have.
         checkpoints.insert(log_name(partition));
-        self.cleaner.forget_compaction(partition, claim);
+        self.cleaner.forget_compaction(partition, &claim);
+        // A paused target blocks this write, so the flushes are suspended only after it.
         self.checkpoint_start(partition, future)?;
-        if !self.replace_log(partition, future, &old)? {
+        partition.suspend_flushes();
+        let is_replaced = self.replace_log(partition, future, &old);
+        if partition.release_flushes() {
+            self.ctx.runtime.submit(LogJob::Flush(Arc::clone(partition)));
+        }
+        if !is_replaced? {
             return Ok(false);
         }
         self.ctx.request_flush(partition);
@@ -77,6 +65,9 @@ impl Moves {
         self.ctx.runtime.schedule(self.ctx.runtime.monotonic());
         let synced = dirs::sync_names(self.ctx.disk(), &target.path);
         drop(checkpoints);
+        // Only the old directory is left to wait for. That must delay no retention of the new log.
+        let _vacating = self.ctx.vacating.claim(log_name(partition));
+        drop(claim);
         // The switch swapped the logs, so `future.log` is now the old log. Leaving waits for its running flush.
         if let Some(mut log) = future.log.take() {
             log.leave_directory();
@@ -109,6 +100,9 @@ impl Moves {
         future: &mut FutureLog,
         source: &Directory,
     ) -> MoveResult<bool> {
+        let now = self.ctx.runtime.now();
+        future.catch_up(partition, now)?;
+        future.sync(now)?;
         let name = dirs::log_dir_name(&partition.name.topic, partition.name.index);
         let (from, to) = (future.target.path.join(&future.dir_name), future.target.path.join(name));
         if self.ctx.disk().exists(&to)? {
@@ -117,7 +111,6 @@ impl Moves {
             let reason = "has a stale log in the destination log directory";
             self.deleter.try_mark_stray(&future.target, &name.topic, name.index, reason)?;
         }
-        let now = self.ctx.runtime.now();
         let remote_start = partition.with_replica(|log, _| log.remembered_remote_start())?;
         if let Some((log, start)) = future.log.as_mut().zip(remote_start) {
             log.remember_remote_start(start)?;

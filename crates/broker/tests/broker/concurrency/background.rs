@@ -350,6 +350,35 @@ fn a_move_to_a_paused_directory_delays_no_move_between_other_directories() {
 }
 
 #[test]
+fn a_moved_log_gets_its_retention_while_its_old_directory_is_paused() {
+    let fixture = Fixture::new(&[]);
+    fixture.create("t", 1, &[("internal.segment.bytes", "20000"), ("retention.bytes", "20000")]);
+    fixture.produce("t", 0..10);
+    let (source, replica) = (fixture.directory("t"), fixture.partition("t"));
+    let old = replica.directory();
+    fixture.start_move("t");
+    // The mover takes this lock after its switch, as a paused checkpoint would hold it.
+    let paused_checkpoint = old.lock_checkpoints();
+    thread::scope(|scope| {
+        let mover = scope.spawn(|| {
+            while fixture.directory("t") == source {
+                fixture.tick(10);
+                fixture.run_all(|job| is_mover(job) || job.queue() != JobQueue::Background);
+            }
+        });
+        while fixture.directory("t") == source && !mover.is_finished() {
+            thread::yield_now();
+        }
+        fixture.produce("t", 10..100);
+        fixture.tick(1000);
+        fixture.run_all(|job| is_in(job, fixture.directory("t")));
+        let remaining = fixture.numbers("t").len();
+        drop(paused_checkpoint);
+        assert!(remaining < 50, "retention did not run");
+    });
+}
+
+#[test]
 fn a_slow_background_flush_does_not_delay_the_high_watermark_checkpoint() {
     let fixture = Fixture::new(&[]);
     fixture.disk.refuse_tree_syncs();
