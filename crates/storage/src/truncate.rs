@@ -113,8 +113,13 @@ pub(crate) enum Urgency {
 /// A truncation that has begun.
 pub(crate) struct PendingTruncation {
     pub(crate) truncation: Truncation,
-    /// The page that has kept it from completing.
-    blocked_by: Option<UnreadablePage>,
+    blocked_by: Option<Obstacle>,
+}
+
+/// A failure that may have interrupted the reload of the producer state.
+enum Obstacle {
+    Unreadable(UnreadablePage),
+    TooManyFiles(PathBuf),
 }
 
 impl Log {
@@ -159,7 +164,7 @@ impl Log {
         (end < first || lacks_producers || is_unverified).then_some(end.min(self.log_start))
     }
 
-    /// Records the truncation that must complete. A page that has blocked an earlier attempt stays recorded.
+    /// Records the truncation that must complete. The obstacle of an earlier attempt stays recorded.
     pub(crate) fn set_pending_truncation(&mut self, truncation: Truncation) {
         let blocked_by = self.pending_truncation.take().and_then(|pending| pending.blocked_by);
         self.pending_truncation = Some(Box::new(PendingTruncation { truncation, blocked_by }));
@@ -182,22 +187,33 @@ impl Log {
         if done.is_ok() {
             self.pending_truncation = None;
         }
-        if let Err(StorageError::Unreadable(page)) = &done
-            && let Some(pending) = &mut self.pending_truncation
-        {
-            pending.blocked_by = Some(page.clone());
+        if let Some(pending) = &mut self.pending_truncation {
+            match &done {
+                Err(StorageError::Unreadable(page)) => {
+                    pending.blocked_by = Some(Obstacle::Unreadable(page.clone()));
+                }
+                Err(StorageError::TooManyFiles { path, .. }) => {
+                    pending.blocked_by = Some(Obstacle::TooManyFiles(path.clone()));
+                }
+                _ => {}
+            }
         }
         self.offline_if_fatal(done)
     }
 
-    /// Checks that the producer state describes the records. A truncation that meets an unreadable page leaves it
+    /// Checks that the producer state describes the records. A truncation that fails to read a file leaves it
     /// incomplete, so the last stable offset could expose open transactions.
     ///
     /// # Errors
-    /// [`StorageError::Unreadable`], until a modification of the log has completed the truncation.
+    /// The error of that read, until a modification of the log has completed the truncation.
     pub fn check_producer_state(&self) -> Result<(), StorageError> {
-        match self.pending_truncation.as_ref().and_then(|pending| pending.blocked_by.clone()) {
-            Some(page) => Err(StorageError::Unreadable(page)),
+        match self.pending_truncation.as_ref().and_then(|pending| pending.blocked_by.as_ref()) {
+            Some(Obstacle::Unreadable(page)) => Err(StorageError::Unreadable(page.clone())),
+            Some(Obstacle::TooManyFiles(path)) => Err(StorageError::TooManyFiles {
+                action: "open",
+                path: path.clone(),
+                source: std::io::Error::other("a truncation is incomplete"),
+            }),
             None => Ok(()),
         }
     }

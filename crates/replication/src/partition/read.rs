@@ -310,8 +310,10 @@ impl Partition {
     ) -> Result<(), PartitionError> {
         state.check_replica(leader_epoch, leader_only)?;
         state.log.check_producer_state().map_err(|error| {
-            let id = (self.name.topic_id, self.name.index);
-            self.directory.load().on_failed_read(id, Demand::Unusable);
+            if matches!(error, StorageError::Unreadable(_)) {
+                let id = (self.name.topic_id, self.name.index);
+                self.directory.load().on_failed_read(id, Demand::Unusable);
+            }
             self.storage_failed(&error)
         })
     }

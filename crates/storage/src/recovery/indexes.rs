@@ -38,9 +38,13 @@ impl Log {
         if !matches!(active.time_index.last(&self.loc), Err(StorageError::Unreadable(_))) {
             return Ok(());
         }
-        // Keep the indexes unless the batches are readable.
-        active.largest_of_records(&self.loc)?;
-        self.rebuild_indexes(self.segments.len() - 1)
+        let largest = active.largest(&self.loc)?;
+        let rebuilt = self.rebuild_indexes(self.segments.len() - 1);
+        // A rebuild that ends early has not seen the newest batches, and retention would delete them too soon.
+        if let Some(active) = self.segments.last_mut() {
+            active.set_largest(Some(largest));
+        }
+        rebuilt
     }
 
     fn rebuild_indexes(&mut self, at: usize) -> Result<(), StorageError> {
