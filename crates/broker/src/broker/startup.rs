@@ -128,8 +128,10 @@ impl Broker {
         let previous_epoch = dirs.previous_broker_epoch().unwrap_or(-1);
         let directories = log::directories(&*disk, &dirs, &config, runtime.clone());
 
+        let unreadable_pages = Arc::default();
         let open = OpenQuorum {
             disk: disk.clone(),
+            unreadable_pages: Arc::clone(&unreadable_pages),
             directory: metadata_directory(&config, &directories)?,
             node_id: cache.node_id(),
             endpoints: advertised_controller.iter().map(endpoint).collect(),
@@ -155,6 +157,7 @@ impl Broker {
             controller: quorum.client(),
             partitions: partitions.clone(),
             flush_listener: coordinators.clone(),
+            unreadable_pages,
             health: health.clone(),
             metrics: metrics.clone(),
         };

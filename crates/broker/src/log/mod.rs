@@ -70,7 +70,7 @@ use ottla_replication::{LocalLogs, Partitions};
 use ottla_rpc::ControllerClient;
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::dirs::{DirsError, LogDirs};
-use ottla_storage::{ColdRead, Disk, LogDisk, LogSettings, OpenFiles};
+use ottla_storage::{ColdRead, Disk, LogDisk, LogSettings, OpenFiles, UnreadablePages};
 pub use record_times::RecordTimes;
 pub(crate) use recovery::directories;
 pub(crate) use retention::Retention;
@@ -131,6 +131,8 @@ pub(crate) struct LogManagerDeps {
     pub(crate) controller: Arc<dyn ControllerClient>,
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) flush_listener: Arc<dyn FlushListener>,
+    /// The unreadable pages of all logs, including the metadata log.
+    pub(crate) unreadable_pages: Arc<UnreadablePages>,
     pub(crate) health: Arc<HealthIssues>,
     pub(crate) metrics: Arc<Metrics>,
 }
@@ -172,7 +174,7 @@ impl LogManager {
         directories: Vec<Arc<Directory>>,
         known_topics: KnownTopics,
     ) -> Result<Self, DirsError> {
-        let unreadable_pages = Arc::default();
+        let unreadable_pages = deps.unreadable_pages;
         let ctx = Arc::new(LogContext {
             runtime: deps.runtime,
             cache: deps.cache,
@@ -188,6 +190,7 @@ impl LogManager {
             disk,
             directories,
             claims: Claims::default(),
+            vacating: Claims::default(),
             is_serving: AtomicBool::new(false),
             postponed: Postponed::default(),
         });

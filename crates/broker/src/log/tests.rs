@@ -104,6 +104,7 @@ fn open_manager(
         controller: deps.controller.clone(),
         partitions: deps.partitions.clone(),
         flush_listener: flushes.clone(),
+        unreadable_pages: Arc::default(),
         health: Arc::default(),
         metrics: Arc::default(),
     };

@@ -13,6 +13,7 @@ use ottla_metadata::{Demand, UnreadableReplicas};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::partition::{Directory, PartitionId};
+use ottla_storage::dirs::METADATA_LOG;
 use ottla_storage::{UnreadablePage, UnreadablePages};
 
 use super::context::LogContext;
@@ -145,6 +146,13 @@ impl UnreadableSegments {
 /// Returns the subject and the message of the health issue for a log's page.
 fn health_issue(page: &UnreadablePage) -> Option<(String, String)> {
     let log = page.path.parent()?;
+    if log.ends_with(METADATA_LOG) {
+        let message = format!(
+            "the metadata log is partly unreadable: {page}. Other nodes cannot fetch those records \
+             from this one. Check the disk, keep the directory, and see docs/reference/recovery.md"
+        );
+        return Some((log.display().to_string(), message));
+    }
     let name = log.file_name()?.display();
     let log = log.display();
     let message = format!(

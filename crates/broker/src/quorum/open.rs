@@ -20,7 +20,7 @@ use ottla_replication::partition::Directory;
 use ottla_rpc::{BrokerLiveness, ControllerChannel, PeerClient, Transport};
 use ottla_runtime::MetadataCache;
 use ottla_runtime::wait::WaitList;
-use ottla_storage::{Disk, Log, LogDisk, LogSettings, OpenFiles, OpenLog};
+use ottla_storage::{Disk, Log, LogDisk, LogSettings, OpenFiles, OpenLog, UnreadablePages};
 
 use super::drive::Effects;
 use super::{
@@ -40,6 +40,8 @@ const READ_BYTES: u32 = 1 << 20;
 pub struct OpenQuorum {
     /// The file system that holds the metadata log.
     pub disk: Arc<dyn Disk>,
+    /// The node's unreadable pages, which the log manager reports and checks again.
+    pub unreadable_pages: Arc<UnreadablePages>,
     /// The log directory that holds `__cluster_metadata-0`.
     pub directory: Arc<Directory>,
     /// This node's `node.id`.
@@ -80,7 +82,14 @@ impl MetadataQuorum {
         let SnapshotState { image, mut voters, bootstrap } =
             SnapshotState::read(&*disk, &dir, open.static_voters)?;
         let start = image.provenance().offset.plus(1);
-        let log = open_log(&disk, &dir, config, image.provenance(), now)?;
+        let log_disk = LogDisk::new(Arc::clone(&disk), OpenFiles::new(usize::MAX));
+        let log = open_log(
+            log_disk.remembering(open.unreadable_pages),
+            &dir,
+            config,
+            image.provenance(),
+            now,
+        )?;
         let settings = controller_config(config, &open.cluster_id, &voters);
         let mut controller = Controller::standby(settings, bootstrap, image);
         // The offset of the last VotersRecord, and the voters that apply again if that record is truncated.
@@ -208,7 +217,7 @@ impl State {
 
 /// Opens the log and ensures that it continues the newest snapshot, whose last record is `last`.
 fn open_log(
-    disk: &Arc<dyn Disk>,
+    log_disk: LogDisk,
     dir: &Path,
     config: &BrokerConfig,
     last: Provenance,
@@ -216,11 +225,10 @@ fn open_log(
 ) -> Result<Log, QuorumError> {
     let options =
         OpenLog { recovery_point: Offset::ZERO, log_start_offset: Offset::ZERO, clean: false, now };
-    let log_disk =
-        LogDisk::new(Arc::clone(disk), OpenFiles::new(usize::MAX)).remembering(Arc::default());
+    let disk = Arc::clone(&log_disk.disk);
     let (mut log, recovery) =
         Log::with_settings(log_disk, dir.to_owned(), log_settings(config), options)?;
-    snapshot::remove_partial(&**disk, dir);
+    snapshot::remove_partial(&*disk, dir);
     if recovery.report.must_sync {
         log.sync(now)?;
     }

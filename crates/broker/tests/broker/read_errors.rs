@@ -10,7 +10,7 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions, batches};
 use ottla_protocol::{ErrorCode, Records};
 use ottla_storage::LogSlice;
 use ottla_test_node::node::{Node, formatted};
-use ottla_testkit::{Fault, MemDisk, OpKind};
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 use crate::fetch::{create, fetch, produce};
 
@@ -181,6 +181,21 @@ fn a_log_serves_nothing_while_a_bad_sector_keeps_its_truncation_from_completing(
 }
 
 #[test]
+fn a_log_serves_nothing_while_a_lack_of_files_keeps_its_producer_state_incomplete() {
+    let (disk, node) = restarted();
+    let all = node.broker.partitions.all();
+    let replica = all.iter().find(|replica| replica.name.index.0 == 0).unwrap();
+    node.connect().call(&node, 9, &large_batch());
+    disk.fail(Fault::on(OpKind::Open).path("*.snapshot").error(Errno::TooManyOpenFiles));
+    replica.update_log(|log, _| log.truncate_to(Offset(BATCHES))).unwrap_err();
+    assert!(replica.offsets(None).is_err());
+
+    disk.clear_faults();
+    node.connect().call(&node, 9, &produce());
+    assert_eq!(fetched(&node, fetch(&[8])), [(ErrorCode::None, 3)]);
+}
+
+#[test]
 fn a_disk_that_fails_broadly_goes_offline() {
     let (disk, node) = restarted();
     disk.fail(Fault::on(OpKind::Read).path("/data/t-*/*.log"));
@@ -199,6 +214,31 @@ fn an_unreadable_time_index_of_the_active_segment_is_rebuilt_for_the_next_write(
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     assert_eq!(fetched(&node, fetch(&[5])), [(ErrorCode::None, 6)]);
     assert_eq!(issues(&node), [""; 0]);
+}
+
+#[test]
+fn an_interrupted_rebuild_of_the_time_index_does_not_make_the_segment_older() {
+    const DAY_MS: i64 = 24 * 3600 * 1000;
+    let (disk, node) = restarted();
+    node.pass(5 * DAY_MS);
+    let newest = node.broker.env().now();
+    let find = |node: &Node| node.broker.partitions.matching(|it| it.name.index.0 == 0).remove(0);
+    let mut batch = BatchBuilder::new(BatchOptions::default());
+    batch.append(newest.wall, None, Some(&[7; 10_000])).unwrap();
+    find(&node).append_own(&batch.build().unwrap(), None, newest).unwrap();
+    node.broker.shut_down();
+    let disk = disk.crash_keep_all();
+    let node = Node::start(&disk).unwrap();
+
+    // A scan of the batch headers passes the second sector, and the rebuild does not.
+    let second_entry = 12;
+    disk.break_sector(TIME_INDEX, second_entry);
+    disk.break_sector(SEGMENT, BAD_SECTOR);
+    (0..2).for_each(|_| drop(node.connect().call(&node, 9, &produce())));
+    let now = Now { wall: Timestamp(newest.wall.0 + 3 * DAY_MS), monotonic: Monotonic(0) };
+    let replica = find(&node);
+    replica.update_log(|log, offsets| log.enforce_retention(offsets.high_watermark, now)).unwrap();
+    assert_eq!(replica.offsets(None).unwrap().log_start, Offset(0));
 }
 
 #[test]
@@ -269,4 +309,30 @@ fn retention_keeps_a_segment_whose_time_index_and_batch_headers_are_both_damaged
     let now = Now { wall: Timestamp(1_800_000_000_000), monotonic: Monotonic(0) };
     assert!(replica.update_log(|log, _| log.enforce_retention(Offset(BATCHES), now)).is_err());
     assert_eq!(replica.offsets(None).unwrap().log_start, Offset(0));
+}
+
+#[test]
+fn the_only_voter_reports_an_unreadable_metadata_log_and_serves_it_again_once_it_is_readable() {
+    use ottla_broker::quorum::{LogFetch, LogFound};
+    use ottla_protocol::ids::{BrokerId, LeaderEpoch};
+    let (disk, node) = restarted();
+    let fetch = LogFetch {
+        replica: ottla_raft::ReplicaKey { id: BrokerId(9), directory_id: Default::default() },
+        leader_epoch: node.broker.quorum.leader("CONTROLLER").epoch,
+        offset: Offset(1),
+        last_epoch: LeaderEpoch(1),
+        bytes_max: 1000,
+    };
+    let is_served = || {
+        let read = node.broker.quorum.read_log(&fetch, node.broker.env().now(), None);
+        matches!(read.found, Ok(LogFound::Records(Some(slice))) if slice.read().is_ok())
+    };
+    disk.fail(Fault::on(OpKind::Read).path("/data/__cluster_metadata-0/*.log"));
+    assert!(!is_served());
+    let reported = issues(&node);
+    disk.clear_faults();
+    (0..15).for_each(|_| node.pass(1000));
+    assert!(is_served());
+    assert!(reported.concat().contains("the metadata log is partly unreadable"), "{reported:?}");
+    assert_eq!(issues(&node), [""; 0]);
 }

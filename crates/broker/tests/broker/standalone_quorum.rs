@@ -25,6 +25,7 @@ fn open(node: &Node, disk: &MemDisk) -> MetadataQuorum {
         static_voters: static_voters(&config),
         cluster_id: node.broker.cluster_id().to_owned(),
         seed: 1,
+        unreadable_pages: Arc::default(),
     };
     MetadataQuorum::open(open, &config, node.world.now()).unwrap()
 }
