@@ -1,10 +1,9 @@
 //! The client's error type, with messages that say what failed and what to do.
 
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
 use ottla_net::client::ClientError;
-use ottla_protocol::{ErrorCode, Errors};
+use ottla_protocol::ErrorCode;
 
 use crate::auth::tls;
 #[allow(deprecated, reason = "a released name")]
@@ -81,7 +80,7 @@ impl ApiError {
         {
             return message.clone();
         }
-        match Errors::from_code(self.code) {
+        match ErrorCode::from_code(self.code) {
             Some(code) => code.name().to_owned(),
             None => format!("error {}", self.code),
         }

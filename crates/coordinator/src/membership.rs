@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
+use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Now;
-use ottla_protocol::{ErrorCode, Errors};
 
 use crate::commit::Committer;
 use crate::timers::{Timer, Timers};
@@ -135,11 +135,11 @@ impl Sender<'_> {
 }
 
 /// The error code and message of a rejected heartbeat.
-pub(crate) struct Rejection(pub(crate) Errors, pub(crate) String);
+pub(crate) struct Rejection(pub(crate) ErrorCode, pub(crate) String);
 
 impl Rejection {
-    pub(crate) fn new(error: impl Into<Errors>, message: String) -> Self {
-        Self(error.into(), message)
+    pub(crate) fn new(error: ErrorCode, message: String) -> Self {
+        Self(error, message)
     }
 
     pub(crate) fn invalid(message: &str) -> Self {

@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use bytestring::ByteString;
 use ottla_metadata::Image;
+use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, ProducerId, Timestamp};
 use ottla_protocol::messages::leave_group_request::MemberIdentity;
 use ottla_protocol::messages::{
     HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, LeaveGroupRequest, LeaveGroupResponse,
     ListGroupsResponse, SyncGroupRequest, SyncGroupResponse,
 };
-use ottla_protocol::{ErrorCode, Errors};
 
 use crate::classic::{ClassicGroup, Join, Protocols, Step, join_error, leave_result};
 use crate::command::{
@@ -629,15 +629,15 @@ impl GroupCoordinatorShard {
         out
     }
 
-    fn heartbeat(&mut self, request: &HeartbeatRequest, now: Now, out: &mut Output) -> Errors {
+    fn heartbeat(&mut self, request: &HeartbeatRequest, now: Now, out: &mut Output) -> ErrorCode {
         if request.group_id.is_empty() {
-            return Errors::InvalidGroupId;
+            return ErrorCode::InvalidGroupId;
         }
         if self.is_live_consumer_group(&request.group_id) {
             return self.classic_heartbeat_to_consumer_group(request, now);
         }
         self.with_group(&request.group_id, now, out, |group, step| group.heartbeat(step, request))
-            .map_or(Errors::UnknownMemberId, Errors::from)
+            .unwrap_or(ErrorCode::UnknownMemberId)
     }
 
     fn leave(

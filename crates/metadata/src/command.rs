@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use ottla_protocol::ErrorCode;
 use ottla_protocol::codec::{ApiRequest, DecodeError, EncodeError};
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::{Now, Offset};
@@ -10,7 +11,6 @@ use ottla_protocol::messages as m;
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use ottla_protocol::{ErrorCode, Errors};
 
 use crate::ConfigResource;
 use crate::features::MetadataVersion;
@@ -65,23 +65,23 @@ impl From<QuotaExceeded> for CommandError {
 /// The error for one item of a request, such as a topic or a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CommandError {
-    pub(crate) code: Errors,
+    pub(crate) code: ErrorCode,
     /// The error message, for responses that have such a field.
     pub(crate) message: Option<String>,
 }
 
 impl CommandError {
-    pub(crate) fn new(code: impl Into<Errors>, message: impl Into<String>) -> Self {
+    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         let mut message = message.into();
         if message.len() > MESSAGE_BYTES_MAX {
             message = format!("{}…", &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)]);
         }
-        Self { code: code.into(), message: Some(message) }
+        Self { code, message: Some(message) }
     }
 
     /// Creates an error without a message.
-    pub(crate) fn code(code: impl Into<Errors>) -> Self {
-        Self { code: code.into(), message: None }
+    pub(crate) fn code(code: ErrorCode) -> Self {
+        Self { code, message: None }
     }
 
     /// Returns the error message in the string type that responses use.

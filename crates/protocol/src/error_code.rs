@@ -2,19 +2,19 @@
 
 use std::fmt;
 
-macro_rules! error_enum {
-    ($(#[$doc:meta])* $enum:ident { $($name:ident = $code:literal, $text:literal;)* }) => {
-        $(#[$doc])*
+macro_rules! error_codes {
+    ($($name:ident = $code:literal, $text:literal;)*) => {
+        /// An error code of the protocol.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
-        pub enum $enum {
+        pub enum ErrorCode {
             $(
                 #[doc = concat!("`", $text, "`, code ", stringify!($code), ".")]
                 $name = $code,
             )*
         }
 
-        impl $enum {
+        impl ErrorCode {
             /// Every code, ascending.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
@@ -48,39 +48,15 @@ macro_rules! error_enum {
             }
         }
 
-        impl Default for $enum {
+        impl Default for ErrorCode {
             fn default() -> Self {
                 Self::None
             }
         }
 
-        impl fmt::Display for $enum {
+        impl fmt::Display for ErrorCode {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str(self.name())
-            }
-        }
-    };
-}
-
-macro_rules! error_codes {
-    ($($name:ident = $code:literal, $text:literal;)* @later $($later:tt)*) => {
-        error_enum! {
-            /// An error code of Kafka 4.4. Code that may carry a later one uses [`Errors`], into which this
-            /// type converts.
-            ErrorCode { $($name = $code, $text;)* }
-        }
-
-        error_enum! {
-            /// Any error code of the protocol, under Kafka's name.
-            #[non_exhaustive]
-            Errors { $($name = $code, $text;)* $($later)* }
-        }
-
-        impl From<ErrorCode> for Errors {
-            fn from(code: ErrorCode) -> Self {
-                match code {
-                    $(ErrorCode::$name => Self::$name,)*
-                }
             }
         }
     };
@@ -226,7 +202,6 @@ error_codes! {
     StreamsTopologyDescriptionUpdateFailed = 135, "STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED";
     ControllerIdNotRegistered = 136, "CONTROLLER_ID_NOT_REGISTERED";
     // Add new codes below this marker.
-    @later
 }
 
 #[cfg(test)]
@@ -237,9 +212,8 @@ mod tests {
     fn every_code_is_found_by_its_number() {
         for &code in ErrorCode::ALL {
             assert_eq!(ErrorCode::from_code(code.code()), Some(code));
-            assert_eq!(Errors::from(code).code(), code.code());
         }
-        assert!(Errors::ALL.is_sorted());
+        assert!(ErrorCode::ALL.is_sorted());
         assert_eq!(ErrorCode::from_code(-2), None);
         assert_eq!(ErrorCode::from_code(137), None);
         assert_eq!(ErrorCode::UnknownServerError.code(), -1);

@@ -6,7 +6,7 @@
 //! - [`codec`]: the traits and functions that turn messages into bytes and back.
 //! - [`frame`]: requests and responses with their headers.
 //! - [`log_record`]: records of the internal logs in their envelopes.
-//! - [`ApiKeys`] and [`Errors`]; [`ApiKey`] and [`ErrorCode`] are the parts of them that Kafka 4.4 has.
+//! - [`ApiKeys`] and [`ErrorCode`]: the numbers of APIs and errors.
 
 mod api_key;
 #[doc(hidden)]
@@ -31,7 +31,7 @@ pub use api_key::ApiKeys;
 pub use bytestring::ByteString;
 pub use codec::Records;
 pub use compat::ApiKey;
-pub use error_code::{ErrorCode, Errors};
+pub use error_code::ErrorCode;
 #[doc(hidden)]
 pub use log_record::MetadataMessage;
 pub use log_record::MetadataRecord;

@@ -9,8 +9,8 @@ use ottla_protocol::ids::Now;
 use ottla_protocol::records::{Compression, TimestampType};
 
 use crate::{
-    BatchRules, InvalidBatch, LocalRetention, Log, LogDisk, LogSettings, OpenLog, ProduceError,
-    RecoveryReport, StorageError, ValidatedBatch, validate_batch,
+    BatchRules, InvalidBatch, LocalRetention, Log, LogDisk, LogSettings, OpenLog, RecoveryReport,
+    StorageError, ValidatedBatch, validate_batch,
 };
 
 static DEFAULTS: LazyLock<TopicSettings> = LazyLock::new(TopicSettings::default);
@@ -168,7 +168,7 @@ impl Log {
     ) -> Result<(Self, RecoveryReport), StorageError> {
         let settings = config.into().to_settings(&DEFAULTS);
         let (log, recovery) = Self::with_settings(disk, dir, settings, options)?;
-        Ok((log, recovery.report))
+        Ok((log, recovery))
     }
 
     /// Returns the log's current settings.
@@ -227,12 +227,12 @@ impl Default for ProduceRules {
 /// `ProduceRequest` and `LogValidator`. Ignores an incomplete batch after the first one.
 ///
 /// # Errors
-/// See [`ProduceError`].
+/// See [`InvalidBatch`].
 pub fn validate<'a>(
     bytes: &'a [u8],
     rules: &ProduceRules,
     now: Now,
-) -> Result<ValidatedBatch<'a>, ProduceError> {
+) -> Result<ValidatedBatch<'a>, InvalidBatch> {
     let topic = TopicSettings {
         max_message_bytes: rules.max_message_bytes,
         cleanup_policy: CleanupPolicy { delete: true, compact: rules.compact },
@@ -251,8 +251,5 @@ pub fn validate<'a>(
         record_bytes_max: u64::MAX,
         ..BatchRules::new(&topic, rules.version)
     };
-    validate_batch(bytes, &rules, now).map_err(|error| match error {
-        InvalidBatch::Produce(error) => error,
-        InvalidBatch::Other(_, message) => ProduceError::Convert(message.into()),
-    })
+    validate_batch(bytes, &rules, now)
 }

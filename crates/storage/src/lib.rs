@@ -1,7 +1,7 @@
 //! Partition logs and log directories in Kafka's on-disk format, accessed through a [`Disk`].
 //!
 //! - [`Log`]: one partition's log, with appends, reads, truncation, retention and recovery.
-//! - [`Log::cleanable`], [`CleanWork`]: compaction.
+//! - [`Log::clean_backlog`], [`CleanWork`]: compaction.
 //! - [`Log::begin_scrub`]: verification of stored batches.
 //! - [`Log::segment_to_copy`], [`Log::install_remote_state`]: the local side of tiered storage.
 //! - [`dirs`], [`checkpoint`]: log directories and their checkpoint files.
@@ -49,9 +49,7 @@ mod validate;
 pub use append::Appended;
 #[doc(hidden)]
 pub use clean::{CleanBacklog, CleanStats, Replication};
-pub use clean::{
-    CleanError, CleanProgress, CleanRules, CleanWork, Cleanable, Cleaning, Installing,
-};
+pub use clean::{CleanError, CleanProgress, CleanRules, CleanWork, Cleaning, Installing};
 pub use cold::ColdRead;
 pub use compat::{LogConfig, ProduceRules, validate};
 pub use config::{LocalRetention, OpenLog};
@@ -75,8 +73,6 @@ pub use producers::{
 #[doc(hidden)]
 pub use read::is_exhausted_at;
 pub use read::{LogReader, LogSlice};
-#[doc(hidden)]
-pub use recovery::Recovery;
 pub use recovery::{Cut, RecoveryReport};
 pub use renames::NamesWork;
 #[doc(hidden)]
@@ -89,10 +85,10 @@ pub use tiered::{
 pub use truncate::{DeleteWork, Retired};
 pub use txn_index::AbortedTxn;
 pub use unreadable::{UnreadablePage, UnreadablePages};
-pub use validate::{ProduceError, RejectedRecord, ValidatedBatch, framing_error, is_single_batch};
+pub use validate::{InvalidBatch, RejectedRecord, ValidatedBatch, framing_error, is_single_batch};
 #[doc(hidden)]
 pub use {
     append::mirror::MirrorBatches,
     config::LogSettings,
-    validate::{BatchRules, InvalidBatch, validate_batch},
+    validate::{BatchRules, validate_batch},
 };

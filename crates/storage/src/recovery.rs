@@ -48,6 +48,9 @@ pub struct RecoveryReport {
     /// before serving it. Otherwise another crash could lose recovered records or restore truncated
     /// ones.
     pub must_sync: bool,
+    /// Whether the recovery truncated more than the beginning of one batch, which is all that an interrupted
+    /// write leaves.
+    pub has_truncated_corrupt_data: bool,
 }
 
 /// A truncation by crash recovery.
@@ -69,18 +72,6 @@ pub struct Cut {
     pub kept: Vec<PathBuf>,
 }
 
-/// The result of a recovery, with the facts that the released [`RecoveryReport`] cannot hold.
-#[doc(hidden)]
-#[derive(Debug, Clone, Default)]
-#[non_exhaustive]
-pub struct Recovery {
-    /// The work that the recovery did.
-    pub report: RecoveryReport,
-    /// Whether the recovery truncated more than the beginning of one batch, which is all that an interrupted
-    /// write leaves.
-    pub has_truncated_corrupt_data: bool,
-}
-
 impl Log {
     /// Opens the log in `dir`, and creates the directory and first segment if they are missing.
     ///
@@ -97,7 +88,7 @@ impl Log {
         dir: PathBuf,
         settings: LogSettings,
         options: OpenLog,
-    ) -> Result<(Self, Recovery), StorageError> {
+    ) -> Result<(Self, RecoveryReport), StorageError> {
         let loc = LogLocation::new(disk.into(), dir);
         match Self::load(loc.clone(), settings.clone(), options) {
             Err(StorageError::Unreadable(page)) if indexes::is_index(&page.path) => {
@@ -113,7 +104,7 @@ impl Log {
         loc: LogLocation,
         settings: LogSettings,
         options: OpenLog,
-    ) -> Result<(Self, Recovery), StorageError> {
+    ) -> Result<(Self, RecoveryReport), StorageError> {
         let (entries, new_dir) = list_or_create(&loc)?;
         let files = Files::classify(&loc, entries, options.clean)?;
         let mut log = Self::assemble(loc, settings, &files, options)?;
@@ -123,7 +114,7 @@ impl Log {
         if !options.clean {
             log.unsynced.dir_entries.change();
         }
-        let mut recovery = Recovery::default();
+        let mut recovery = RecoveryReport::default();
         if files.has_remote_start {
             log.load_remote_start()?;
         }
@@ -135,11 +126,11 @@ impl Log {
             log.create_first(&files, options)?;
             // A nonzero log start offset is recorded only in the new segment's file name, so the
             // caller must make that file durable.
-            recovery.report.must_sync = log.log_start > Offset::ZERO;
+            recovery.must_sync = log.log_start > Offset::ZERO;
             return Ok((log, recovery));
         }
         log.restore_txn_indexes(&files, options)?;
-        log.check_index_files(&files, &mut recovery.report)?;
+        log.check_index_files(&files, &mut recovery)?;
         // The offset from which crash recovery has scanned the log; `None` if the log needed no recovery.
         let rebuilt_from = if options.clean && log.find_clean_end(options.recovery_point)? {
             log.unsynced.flushed = log.next_offset;
@@ -162,8 +153,8 @@ impl Log {
         log.expire_producers(options.now.wall);
         // The log needs a flush only if it was truncated or has records above the recovery point.
         // Otherwise an earlier flush has already synced its files and its directory.
-        recovery.report.must_sync =
-            log.unsynced.flushed < log.next_offset || recovery.report.cut.is_some() || below_start;
+        recovery.must_sync =
+            log.unsynced.flushed < log.next_offset || recovery.cut.is_some() || below_start;
         Ok((log, recovery))
     }
 
@@ -294,7 +285,7 @@ impl Log {
     fn recover(
         &mut self,
         recovery_point: Offset,
-        recovery: &mut Recovery,
+        recovery: &mut RecoveryReport,
     ) -> Result<Offset, StorageError> {
         // Also recover a segment that ends exactly at the recovery point. If that segment was
         // rolled after the last flush, the crash may have lost the time index entry that the roll
@@ -330,7 +321,7 @@ impl Log {
             };
             let invalid = reindexer.index(segment, start, file_size, &mut summary)?;
             reindexer.check_aborted(segment)?;
-            recovery.report.scanned_bytes += u64::from(segment.size - start);
+            recovery.scanned_bytes += u64::from(segment.size - start);
             if at == first && start > 0 {
                 from = summary.first.unwrap_or(from);
             }
@@ -447,7 +438,7 @@ impl Log {
         at: usize,
         file_size: u32,
         defect: &Defect,
-        recovery: &mut Recovery,
+        recovery: &mut RecoveryReport,
     ) -> Result<(), StorageError> {
         let later = self.segments.split_off(at + 1);
         let Some(segment) = self.segments.last() else { return Ok(()) };
@@ -493,7 +484,7 @@ impl Log {
         let is_incomplete = is_incomplete_header || matches!(defect, Defect::Incomplete { .. });
         recovery.has_truncated_corrupt_data = has_valid_batches || !is_incomplete;
         let why = defect.to_string();
-        recovery.report.cut = Some(Cut { path, position, end_offset, why, removed_bytes, kept });
+        recovery.cut = Some(Cut { path, position, end_offset, why, removed_bytes, kept });
         Ok(())
     }
 

@@ -4,13 +4,13 @@
 use std::borrow::Cow;
 
 use ottla_config::{CompressionType, TopicSettings};
+use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Now, Offset, Timestamp};
 use ottla_protocol::records::{
     BATCH_HEADER_LEN, BatchBuilder, BatchError, BatchHeader, BatchOptions, BatchView, BuildError,
     Compression, RecordError, TimestampType, WalkLimits, WalkSummary, check_record_sizes,
     entry_bounds, patch_log_append_time, patch_max_timestamp, recompress, records, walk, walk_each,
 };
-use ottla_protocol::{ErrorCode, Errors};
 
 /// The maximum number of record errors in a response. Each takes about a hundred bytes.
 const RECORD_ERRORS_MAX: usize = 100;
@@ -68,55 +68,6 @@ impl<'a> BatchRules<'a> {
     }
 }
 
-/// The reason why [`validate_batch`] rejects a batch.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum InvalidBatch {
-    /// A reason that the released [`ProduceError`] lists. That type cannot gain variants.
-    #[error(transparent)]
-    Produce(#[from] ProduceError),
-    /// Any other reason, with the error code and the message for the response.
-    #[error("{1}")]
-    Other(Errors, Box<str>),
-}
-
-impl InvalidBatch {
-    /// Returns the Kafka error code for the response.
-    #[must_use]
-    pub fn code(&self) -> Errors {
-        match self {
-            Self::Produce(error) => error.code().into(),
-            Self::Other(code, _) => *code,
-        }
-    }
-
-    /// Whether the response includes the log start offset, instead of -1.
-    #[must_use]
-    pub const fn reports_log_start(&self) -> bool {
-        match self {
-            Self::Produce(error) => error.reports_log_start(),
-            Self::Other(..) => true,
-        }
-    }
-
-    /// Returns the error message for the response.
-    #[must_use]
-    pub fn message(&self) -> Option<String> {
-        match self {
-            Self::Produce(error) => error.message(),
-            Self::Other(..) => Some(self.to_string()),
-        }
-    }
-
-    /// Returns the per-record errors for the response.
-    #[must_use]
-    pub fn record_errors(&self) -> &[RejectedRecord] {
-        match self {
-            Self::Produce(error) => error.record_errors(),
-            Self::Other(..) => &[],
-        }
-    }
-}
-
 /// A record that was rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RejectedRecord {
@@ -128,7 +79,7 @@ pub struct RejectedRecord {
 
 /// The reason why a produced batch is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ProduceError {
+pub enum InvalidBatch {
     /// The records contain no complete batch.
     #[error("the partition's records contain no complete batch")]
     NoBatch,
@@ -184,9 +135,12 @@ pub enum ProduceError {
     /// The topic is compacted, and these records have no key.
     #[error("records without a key were rejected, because the topic is compacted")]
     Keys(Vec<RejectedRecord>),
+    /// Any other reason, with the error code and the message for the response.
+    #[error("{1}")]
+    Other(ErrorCode, Box<str>),
 }
 
-impl ProduceError {
+impl InvalidBatch {
     /// Returns the Kafka error code for the response.
     #[must_use]
     pub const fn code(&self) -> ErrorCode {
@@ -205,6 +159,7 @@ impl ProduceError {
             | Self::Records(_)
             | Self::Convert(_)
             | Self::Keys(_) => ErrorCode::InvalidRecord,
+            Self::Other(code, _) => *code,
         }
     }
 
@@ -227,14 +182,15 @@ impl ProduceError {
             | Self::Records(_)
             | Self::Convert(_)
             | Self::Timestamps(_)
-            | Self::Keys(_) => true,
+            | Self::Keys(_)
+            | Self::Other(..) => true,
         }
     }
 
     /// Returns the error message for the response, in the cases where Kafka sends one.
     #[must_use]
     pub fn message(&self) -> Option<String> {
-        matches!(self, Self::Malformed(_) | Self::Timestamps(_) | Self::Keys(_))
+        matches!(self, Self::Malformed(_) | Self::Timestamps(_) | Self::Keys(_) | Self::Other(..))
             .then(|| self.to_string())
     }
 
@@ -315,14 +271,14 @@ pub fn validate_batch<'a>(
     check_header(&batch, rules)?;
     let limits = WalkLimits { inflated_bytes_max: rules.inflated_bytes_max };
     let summary = walk_with_record_limit(&batch, &limits, rules.record_bytes_max)
-        .map_err(ProduceError::Records)?;
+        .map_err(InvalidBatch::Records)?;
     check_records(&batch, rules, &summary, now)?;
     let converted = convert(&batch, rules, &summary, &limits)?;
     let (mut header_bytes, payload) = match converted {
         None => (*batch.header_bytes(), Cow::Borrowed(batch.records_payload())),
         Some(mut bytes) => {
             check_size(bytes.len(), rules)?;
-            let header = *bytes.first_chunk().ok_or(ProduceError::NoBatch)?;
+            let header = *bytes.first_chunk().ok_or(InvalidBatch::NoBatch)?;
             bytes.drain(..BATCH_HEADER_LEN);
             (header, Cow::Owned(bytes))
         }
@@ -340,7 +296,7 @@ pub fn validate_batch<'a>(
             }
         }
     }
-    let header = BatchHeader::parse(&header_bytes).map_err(ProduceError::Malformed)?;
+    let header = BatchHeader::parse(&header_bytes).map_err(InvalidBatch::Malformed)?;
     Ok(ValidatedBatch { header, header_bytes, payload, inflated_bytes: summary.inflated_bytes })
 }
 
@@ -354,7 +310,7 @@ pub fn is_single_batch(bytes: &[u8], version: i16) -> bool {
 /// Returns why [`is_single_batch`] does not hold.
 #[doc(hidden)]
 #[must_use]
-pub fn framing_error(bytes: &[u8], version: i16) -> Option<ProduceError> {
+pub fn framing_error(bytes: &[u8], version: i16) -> Option<InvalidBatch> {
     only_batch(bytes, version).err()
 }
 
@@ -382,46 +338,46 @@ fn walk_with_record_limit(
     Ok(summary)
 }
 
-fn only_batch(bytes: &[u8], version: i16) -> Result<BatchView<'_>, ProduceError> {
-    let bounds = entry_bounds(bytes).map_err(ProduceError::Malformed)?;
-    let bounds = bounds.filter(|b| b.size <= bytes.len()).ok_or(ProduceError::NoBatch)?;
+fn only_batch(bytes: &[u8], version: i16) -> Result<BatchView<'_>, InvalidBatch> {
+    let bounds = entry_bounds(bytes).map_err(InvalidBatch::Malformed)?;
+    let bounds = bounds.filter(|b| b.size <= bytes.len()).ok_or(InvalidBatch::NoBatch)?;
     if bounds.magic < 2 {
-        return Err(ProduceError::OldMagic(bounds.magic));
+        return Err(InvalidBatch::OldMagic(bounds.magic));
     }
-    let batch = BatchView::parse(bytes).map_err(ProduceError::Malformed)?;
+    let batch = BatchView::parse(bytes).map_err(InvalidBatch::Malformed)?;
     if version < ZSTD_FROM_VERSION && batch.header().compression() == Ok(Compression::Zstd) {
-        return Err(ProduceError::ZstdVersion(version));
+        return Err(InvalidBatch::ZstdVersion(version));
     }
     let rest = bytes.get(bounds.size..).unwrap_or_default();
-    match entry_bounds(rest).map_err(ProduceError::Malformed)? {
-        Some(second) if second.size <= rest.len() => Err(ProduceError::SeveralBatches),
+    match entry_bounds(rest).map_err(InvalidBatch::Malformed)? {
+        Some(second) if second.size <= rest.len() => Err(InvalidBatch::SeveralBatches),
         _ => Ok(batch),
     }
 }
 
-fn check_header(batch: &BatchView<'_>, rules: &BatchRules<'_>) -> Result<(), ProduceError> {
+fn check_header(batch: &BatchView<'_>, rules: &BatchRules<'_>) -> Result<(), InvalidBatch> {
     let header = batch.header();
     if header.base_offset != Offset::ZERO {
-        return Err(ProduceError::BaseOffset(header.base_offset));
+        return Err(InvalidBatch::BaseOffset(header.base_offset));
     }
     check_size(batch.size(), rules)?;
-    batch.verify_crc().map_err(ProduceError::Crc)?;
+    batch.verify_crc().map_err(InvalidBatch::Crc)?;
     let (count, last_offset_delta) = (header.records_count, header.last_offset_delta);
     if count <= 0 || last_offset_delta != count - 1 {
-        return Err(ProduceError::Count { count, last_offset_delta });
+        return Err(InvalidBatch::Count { count, last_offset_delta });
     }
     if header.is_control() {
-        return Err(ProduceError::Control);
+        return Err(InvalidBatch::Control);
     }
     if header.has_producer_id() && header.base_sequence < 0 {
-        return Err(ProduceError::Sequence(header.base_sequence));
+        return Err(InvalidBatch::Sequence(header.base_sequence));
     }
     Ok(())
 }
 
-fn check_size(size: usize, rules: &BatchRules<'_>) -> Result<(), ProduceError> {
+fn check_size(size: usize, rules: &BatchRules<'_>) -> Result<(), InvalidBatch> {
     if size > rules.topic.max_message_bytes as usize {
-        return Err(ProduceError::TooLarge { size, max: rules.topic.max_message_bytes });
+        return Err(InvalidBatch::TooLarge { size, max: rules.topic.max_message_bytes });
     }
     Ok(())
 }
@@ -434,7 +390,7 @@ fn check_records(
     rules: &BatchRules<'_>,
     summary: &WalkSummary,
     now: Now,
-) -> Result<(), ProduceError> {
+) -> Result<(), InvalidBatch> {
     // In a LogAppendTime batch, every record has the batch's maximum timestamp.
     let header = batch.header();
     let fixed =
@@ -472,13 +428,13 @@ fn check_records(
             rejected.push(RejectedRecord { index: record.index, message });
         }
     });
-    walked.map_err(ProduceError::Records)?;
+    walked.map_err(InvalidBatch::Records)?;
     if has_invalid_time {
-        Err(ProduceError::Timestamps(rejected))
+        Err(InvalidBatch::Timestamps(rejected))
     } else if rejected.is_empty() {
         Ok(())
     } else {
-        Err(ProduceError::Keys(rejected))
+        Err(InvalidBatch::Keys(rejected))
     }
 }
 
@@ -496,10 +452,10 @@ fn convert(
     rules: &BatchRules<'_>,
     summary: &WalkSummary,
     limits: &WalkLimits,
-) -> Result<Option<Vec<u8>>, ProduceError> {
-    let source = batch.header().compression().map_err(|e| ProduceError::Records(e.into()))?;
+) -> Result<Option<Vec<u8>>, InvalidBatch> {
+    let source = batch.header().compression().map_err(|e| InvalidBatch::Records(e.into()))?;
     let target = rules.compression.unwrap_or(source);
-    let convert_error = |error: BuildError| ProduceError::Convert(error.to_string());
+    let convert_error = |error: BuildError| InvalidBatch::Convert(error.to_string());
     let is_compressed = source != Compression::None || target != Compression::None;
     if is_compressed && !summary.deltas_consecutive {
         return renumber(batch, target, rules, limits).map(Some).map_err(convert_error);

@@ -11,9 +11,7 @@ use ottla_protocol::mirror::WRONG_STATE;
 use ottla_protocol::records::{BatchView, Compression, RecordError};
 use ottla_replication::partition::{AppendOutcome, Partition, PartitionError};
 use ottla_runtime::Runtime;
-use ottla_storage::{
-    BatchRules, InvalidBatch, ProduceError, ValidatedBatch, VerificationGuard, validate_batch,
-};
+use ottla_storage::{BatchRules, InvalidBatch, ValidatedBatch, VerificationGuard, validate_batch};
 
 use super::{LogJob, LogManager, RejectedTopic};
 
@@ -91,7 +89,7 @@ impl LogManager {
     ) -> Result<ValidatedBatch<'a>, InvalidBatch> {
         let topic = partition.topic_settings();
         if topic.ottla_mirror_state.is_some() {
-            return Err(InvalidBatch::Other(WRONG_STATE.into(), mirror::READ_ONLY.into()));
+            return Err(InvalidBatch::Other(WRONG_STATE, mirror::READ_ONLY.into()));
         }
         let rules = &within_memory(&BatchRules::new(&topic, version), &*self.ctx.runtime);
         let remaining = INLINE_INFLATED_BYTES_MAX.saturating_sub(validator.inflated_bytes);
@@ -102,17 +100,12 @@ impl LogManager {
             // The decompressed size of a rejected batch is unknown, so it uses up the remaining budget.
             validator.inflated_bytes +=
                 result.as_ref().map_or(remaining, |batch| batch.inflated_bytes() * weight);
-            if !matches!(
-                result,
-                Err(InvalidBatch::Produce(ProduceError::Records(
-                    RecordError::InflatedTooLarge { .. }
-                )))
-            ) {
+            if !matches!(result, Err(InvalidBatch::Records(RecordError::InflatedTooLarge { .. }))) {
                 return result;
             }
         }
         // The batch may exceed the inline budget. Validate it under the real limit, off the network threads.
-        let mut result = Err(ProduceError::NoBatch.into());
+        let mut result = Err(InvalidBatch::NoBatch);
         self.ctx.runtime.run_blocking(&mut || result = validate_batch(bytes, rules, now));
         result
     }

@@ -418,7 +418,7 @@ impl Cleaner {
                     if backlog.is_due && !monitor.is_corrupt(log) {
                         due.push(DueLog {
                             is_demoted: monitor.is_demoted(log, now.monotonic),
-                            dirty_ratio: backlog.range.dirty_ratio,
+                            dirty_ratio: backlog.dirty_ratio,
                             partition,
                         });
                     }
@@ -475,7 +475,7 @@ impl Cleaner {
             return Ok(None);
         }
         let started =
-            partition.replace_segments(|log| Ok(log.start_cleaning(rules, &backlog.range, now)));
+            partition.replace_segments(|log| Ok(log.start_cleaning(rules, &backlog, now)));
         let Ok(started) = started else { return Ok(None) };
         let mut work = started?;
         work.set_replication(self.replication(partition, now));

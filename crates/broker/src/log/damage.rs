@@ -8,7 +8,7 @@ use std::path::Path;
 use ottla_metadata::PartitionImage;
 use ottla_protocol::ids::Offset;
 use ottla_storage::dirs::{DirsError, files};
-use ottla_storage::{Disk, Log, OpenLog, Recovery};
+use ottla_storage::{Disk, Log, OpenLog, RecoveryReport};
 
 const EMPTIED_MARKER: &str = "ottla-emptied";
 
@@ -42,7 +42,12 @@ impl Inspection {
 
     /// Whether the log may lack acknowledged records. A killed process leaves at most an incomplete last batch,
     /// but a power failure can corrupt any unsynced one.
-    pub(super) fn is_damaged(&self, log: &Log, recovery: &Recovery, may_be_unsynced: bool) -> bool {
+    pub(super) fn is_damaged(
+        &self,
+        log: &Log,
+        recovery: &RecoveryReport,
+        may_be_unsynced: bool,
+    ) -> bool {
         self.lacks_segments
             || log.log_end_offset() < self.known_end
             || (recovery.has_truncated_corrupt_data && !may_be_unsynced)

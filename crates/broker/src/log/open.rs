@@ -300,7 +300,7 @@ impl LogManager {
         let inspection = is_inspected
             .then(|| Inspection::before_open(self.ctx.disk(), path, &options, high_watermark));
         let (mut log, recovered) = Log::with_settings(disk, path.clone(), settings, options)?;
-        report_recovery(&topic.name, index, &recovered.report);
+        report_recovery(&topic.name, index, &recovered);
         // A log that starts above its entry may have remote segments in between: the metadata may be older than its
         // tiering, or its leader epochs may be those of a deleted topic with the same name.
         if config.has_tiered_storage()
@@ -326,7 +326,7 @@ impl LogManager {
         if !repairer.is_some_and(|it| it.trusts(&topic.name, index, &log, recovery.is_clean())) {
             log.require_repair();
         }
-        let mut must_sync = recovered.report.must_sync;
+        let mut must_sync = recovered.must_sync;
         if must_sync && self.ctx.is_serving() {
             log.sync(now)?;
             must_sync = false;

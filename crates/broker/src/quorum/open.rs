@@ -229,7 +229,7 @@ fn open_log(
     let (mut log, recovery) =
         Log::with_settings(log_disk, dir.to_owned(), log_settings(config), options)?;
     snapshot::remove_partial(&*disk, dir);
-    if recovery.report.must_sync {
+    if recovery.must_sync {
         log.sync(now)?;
     }
     let start = last.offset.plus(1);

@@ -10,7 +10,7 @@ use ottla_locks::Mutex;
 use ottla_metadata::Image;
 use ottla_protocol::ids::{BrokerId, Monotonic, Now, PartitionIndex};
 use ottla_protocol::messages::RequestHeader;
-use ottla_protocol::{ErrorCode, Errors, Records, Uuid};
+use ottla_protocol::{ErrorCode, Records, Uuid};
 use ottla_replication::partition::Partition;
 use ottla_runtime::wait::Waiter;
 use ottla_storage::LogSlice;
@@ -222,7 +222,7 @@ impl<'a> Context<'a> {
     pub(super) fn record_partition_error(&self, name: &str, id: Uuid, index: i32, code: i16) {
         let found = self.image.topic_by_id(id).map(|topic| &*topic.name);
         let (topic, api) = (found.unwrap_or(name), self.request.row.name());
-        let error = Errors::from_code(code).unwrap_or(Errors::UnknownServerError);
+        let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
         self.connection
             .trail
             .record_rejection(&format!("{api} {topic}-{index}: {error}"), self.now);

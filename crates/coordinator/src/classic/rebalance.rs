@@ -2,9 +2,9 @@
 //! `prepareRebalance` and `completeClassicGroupJoin` in `GroupMetadataManager`.
 
 use bytestring::ByteString;
+use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Now;
 use ottla_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
-use ottla_protocol::{ErrorCode, Errors};
 
 use super::group::{ClassicGroup, GroupState};
 use crate::command::{GroupResponse, Output};
@@ -63,9 +63,9 @@ impl Step<'_> {
 }
 
 /// Builds a JoinGroup error response.
-pub(crate) fn join_error(error: impl Into<Errors>, member_id: &ByteString) -> JoinGroupResponse {
+pub(crate) fn join_error(error: ErrorCode, member_id: &ByteString) -> JoinGroupResponse {
     JoinGroupResponse {
-        error_code: error.into().code(),
+        error_code: error.code(),
         member_id: member_id.clone(),
         protocol_name: None,
         ..Default::default()

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::leave_group_request::MemberIdentity;
 use ottla_protocol::messages::leave_group_response::MemberResponse;
 use ottla_protocol::messages::{HeartbeatRequest, SyncGroupRequest, SyncGroupResponse};
-use ottla_protocol::{ErrorCode, Errors};
 
 use super::group::{ClassicGroup, GroupState};
 use super::rebalance::Step;
@@ -180,11 +180,11 @@ impl ClassicGroup {
 }
 
 /// Builds a member's entry in a LeaveGroup response.
-pub(crate) fn leave_result(identity: &MemberIdentity, error: impl Into<Errors>) -> MemberResponse {
+pub(crate) fn leave_result(identity: &MemberIdentity, error: ErrorCode) -> MemberResponse {
     MemberResponse {
         member_id: identity.member_id.clone(),
         group_instance_id: identity.group_instance_id.clone(),
-        error_code: error.into().code(),
+        error_code: error.code(),
         ..Default::default()
     }
 }

@@ -22,7 +22,7 @@ use ottla_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupMemberMetadataValue, ConsumerProtocolAssignment,
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, SyncGroupRequest, SyncGroupResponse,
 };
-use ottla_protocol::{Errors, Uuid};
+use ottla_protocol::{ErrorCode, Uuid};
 
 use super::heartbeat::{Heartbeat, partitions};
 use super::{Assigned, ConsumerGroup, MemberAssignment, MemberState, Partitions, records};
@@ -64,7 +64,7 @@ impl GroupCoordinatorShard {
             Err(error) => {
                 out.records.clear();
                 let member_id =
-                    if error == Errors::MemberIdRequired { id } else { &ByteString::new() };
+                    if error == ErrorCode::MemberIdRequired { id } else { &ByteString::new() };
                 join_error(error, member_id)
             }
         };
@@ -78,9 +78,9 @@ impl GroupCoordinatorShard {
         id: &ByteString,
         ctx: &CommandContext,
         records: &mut Vec<LogRecord>,
-    ) -> Result<JoinGroupResponse, Errors> {
-        let group = self.consumers.get(&request.group_id).ok_or(Errors::UnknownMemberId)?;
-        let inconsistent = Errors::InconsistentGroupProtocol;
+    ) -> Result<JoinGroupResponse, ErrorCode> {
+        let group = self.consumers.get(&request.group_id).ok_or(ErrorCode::UnknownMemberId)?;
+        let inconsistent = ErrorCode::InconsistentGroupProtocol;
         let config = &self.config.consumer;
         // An existing classic-protocol member may rejoin even if the migration policy has been
         // disabled since it joined.
@@ -89,7 +89,7 @@ impl GroupCoordinatorShard {
             return Err(inconsistent);
         }
         if !group.has_capacity_for(id, request.group_instance_id.as_ref(), config.size_max) {
-            return Err(Errors::GroupMaxSizeReached);
+            return Err(ErrorCode::GroupMaxSizeReached);
         }
         let first = request.protocols.first().ok_or(inconsistent)?;
         if request.protocol_type != CONSUMER || !group.shares_protocol(request) {
@@ -98,7 +98,7 @@ impl GroupCoordinatorShard {
         let is_dynamic = request.group_instance_id.is_none();
         let is_new = request.member_id.is_empty();
         if is_new && is_dynamic && ctx.api_version >= MEMBER_ID_REQUIRED_FROM {
-            return Err(Errors::MemberIdRequired);
+            return Err(ErrorCode::MemberIdRequired);
         }
         if !is_new {
             group
@@ -166,11 +166,11 @@ impl GroupCoordinatorShard {
                 if request.protocol_type.as_ref().is_some_and(|kind| *kind != CONSUMER)
                     || (request.protocol_name.is_some() && request.protocol_name != name)
                 {
-                    return Err(Errors::InconsistentGroupProtocol);
+                    return Err(ErrorCode::InconsistentGroupProtocol);
                 }
                 if member.epoch < group.epochs.assignment && member.state != MemberState::Unrevoked
                 {
-                    return Err(Errors::RebalanceInProgress);
+                    return Err(ErrorCode::RebalanceInProgress);
                 }
                 let assignment =
                     encode_assignment(&self.topics.image(), metadata, &member.assigned);
@@ -198,7 +198,7 @@ impl GroupCoordinatorShard {
         &mut self,
         request: &HeartbeatRequest,
         now: Now,
-    ) -> Errors {
+    ) -> ErrorCode {
         let (group_id, id) = (&request.group_id, &request.member_id);
         let instance = request.group_instance_id.as_ref();
         let found = self.classic_member(group_id, id, instance, request.generation_id);
@@ -217,11 +217,11 @@ impl GroupCoordinatorShard {
         };
         self.timers.renew_session(group_id, id, session_ms.into(), now);
         if !must_rejoin {
-            return Errors::None;
+            return ErrorCode::None;
         }
         let deadline = now.monotonic.plus_millis(rebalance_ms.into());
         self.timers.set_if_absent(revocation(group_id, id), deadline);
-        Errors::RebalanceInProgress
+        ErrorCode::RebalanceInProgress
     }
 
     /// Handles a LeaveGroup for a consumer group. It can remove members of either protocol.
@@ -237,7 +237,7 @@ impl GroupCoordinatorShard {
         let mut responses = Vec::with_capacity(leaving.len());
         for member in leaving {
             let known = group.leaving_member(member);
-            responses.push(leave_result(member, known.err().unwrap_or(Errors::None)));
+            responses.push(leave_result(member, known.err().unwrap_or(ErrorCode::None)));
             if let Ok(id) = known {
                 self.observer.expect_removal(id, Removal::LeaveGroup(member.reason.clone()));
                 if !removed.contains(&id) {
@@ -321,15 +321,15 @@ impl GroupCoordinatorShard {
         id: &ByteString,
         instance: Option<&ByteString>,
         generation: i32,
-    ) -> Result<(&ConsumerGroup, &MemberAssignment, &ClassicMemberMetadata), Errors> {
-        let group = self.consumers.get(group_id).ok_or(Errors::UnknownMemberId)?;
+    ) -> Result<(&ConsumerGroup, &MemberAssignment, &ClassicMemberMetadata), ErrorCode> {
+        let group = self.consumers.get(group_id).ok_or(ErrorCode::UnknownMemberId)?;
         group.check_instance(id, instance).map_err(|rejection| rejection.0)?;
         let classic = group.members.get(id).and_then(|m| m.classic_member_metadata.as_ref());
         let (Some(classic), Some(current)) = (classic, group.current.get(id)) else {
-            return Err(Errors::UnknownMemberId);
+            return Err(ErrorCode::UnknownMemberId);
         };
         if current.epoch != generation {
-            return Err(Errors::IllegalGeneration);
+            return Err(ErrorCode::IllegalGeneration);
         }
         Ok((group, current, classic))
     }
@@ -341,17 +341,17 @@ impl ConsumerGroup {
     fn leaving_member<'a>(
         &'a self,
         identity: &'a MemberIdentity,
-    ) -> Result<&'a ByteString, Errors> {
+    ) -> Result<&'a ByteString, ErrorCode> {
         let member_id = &identity.member_id;
         let Some(instance) = &identity.group_instance_id else {
             let is_member = self.members.contains_key(member_id);
-            return if is_member { Ok(member_id) } else { Err(Errors::UnknownMemberId) };
+            return if is_member { Ok(member_id) } else { Err(ErrorCode::UnknownMemberId) };
         };
-        let owner = self.instances.get(instance).ok_or(Errors::UnknownMemberId)?;
+        let owner = self.instances.get(instance).ok_or(ErrorCode::UnknownMemberId)?;
         if member_id.is_empty() || owner == member_id {
             Ok(owner)
         } else {
-            Err(Errors::FencedInstanceId)
+            Err(ErrorCode::FencedInstanceId)
         }
     }
 

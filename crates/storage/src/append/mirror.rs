@@ -17,7 +17,7 @@ use crate::log::Log;
 use crate::marker::is_mirrored_marker;
 use crate::producers::LastWrite;
 use crate::scan::Entry;
-use crate::validate::{InvalidBatch, ProduceError};
+use crate::validate::InvalidBatch;
 
 /// The highest base offset. It leaves offsets for the producers after a promotion.
 const BASE_OFFSET_MAX: Offset = Offset(i64::MAX / 2);
@@ -50,8 +50,8 @@ impl<'a> MirrorBatches<'a> {
         // A leader epoch starts at the log end, and followers derive that offset from the epoch's first batch.
         let mut expected = log_end.max(Offset::ZERO)..=log_end.min(BASE_OFFSET_MAX);
         while !rest.is_empty() {
-            let batch = BatchView::parse(rest).map_err(ProduceError::Malformed)?;
-            batch.verify_crc().map_err(ProduceError::Crc)?;
+            let batch = BatchView::parse(rest).map_err(InvalidBatch::Malformed)?;
+            batch.verify_crc().map_err(InvalidBatch::Crc)?;
             let header = batch.header();
             let invalid = |cause: &str| {
                 let message = format!("the batch at offset {} {cause}", header.base_offset);
@@ -69,12 +69,12 @@ impl<'a> MirrorBatches<'a> {
             }
             let (count, last_offset_delta) = (header.records_count, header.last_offset_delta);
             if last_offset_delta < 0 || count.saturating_sub(1) > last_offset_delta {
-                return Err(ProduceError::Count { count, last_offset_delta }.into());
+                return Err(InvalidBatch::Count { count, last_offset_delta }.into());
             }
             if correct_empty_batch(header).is_none() {
                 let inflated_bytes_max = limits.inflated_bytes_max.min(*budget);
                 let summary = walk(&batch, &WalkLimits { inflated_bytes_max });
-                let summary = summary.map_err(ProduceError::Records)?;
+                let summary = summary.map_err(InvalidBatch::Records)?;
                 *budget = budget.saturating_sub(summary.inflated_bytes);
                 records += if header.is_control() { 0 } else { u64::from(summary.records) };
             }

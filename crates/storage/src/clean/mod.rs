@@ -26,7 +26,7 @@ mod work;
 
 pub use install::Installing;
 pub(crate) use install::Swap;
-pub use plan::{CleanBacklog, CleanProgress, CleanRules, Cleanable};
+pub use plan::{CleanBacklog, CleanProgress, CleanRules};
 pub use replication::Replication;
 pub use work::{CleanError, CleanStats, CleanWork, Cleaning};
 

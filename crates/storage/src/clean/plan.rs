@@ -14,7 +14,7 @@ use crate::log::Log;
 /// The thresholds and the memory budget of one compaction pass.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct CleanRules {
-    /// `min.cleanable.dirty.ratio`: a log is compacted once its dirty ratio exceeds this.
+    /// `min.backlog.dirty.ratio`: a log is compacted once its dirty ratio exceeds this.
     pub min_dirty_ratio: f64,
     /// `min.compaction.lag.ms`: records younger than this are not compacted.
     pub min_lag_ms: i64,
@@ -65,9 +65,11 @@ impl CleanProgress {
     }
 }
 
-/// The dirty range of a log that can be compacted.
+/// The part of a log that awaits compaction.
+#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Cleanable {
+#[non_exhaustive]
+pub struct CleanBacklog {
     /// The first offset of the dirty range.
     pub first_dirty: Offset,
     /// The first uncleanable offset, which is always a segment's base offset.
@@ -75,17 +77,6 @@ pub struct Cleanable {
     /// The size of the dirty range divided by the size of the log below `upper_bound`. Held tombstones and markers count as
     /// dirty once they can be removed.
     pub dirty_ratio: f64,
-    /// Whether a dirty record is older than `max.compaction.lag.ms`.
-    pub overdue: bool,
-}
-
-/// The part of a log that awaits compaction.
-#[doc(hidden)]
-#[derive(Debug, Clone, Copy, PartialEq)]
-#[non_exhaustive]
-pub struct CleanBacklog {
-    /// The dirty range.
-    pub range: Cleanable,
     /// The size of the dirty range in bytes.
     pub dirty_bytes: u64,
     /// The size of the expired tombstones and markers below that range, which were kept for a replica outside the ISR.
@@ -94,31 +85,14 @@ pub struct CleanBacklog {
     /// `max.compaction.lag.ms`.
     pub delay_ms: i64,
     /// Whether the log must be compacted, because it exceeds `max.compaction.lag.ms` or
-    /// `min.cleanable.dirty.ratio`.
+    /// `min.backlog.dirty.ratio`.
     pub is_due: bool,
 }
 
 impl Log {
-    /// Returns the dirty range if the log is due for compaction. The range has only inactive
+    /// Returns the dirty range, even if the log is not due for compaction yet. The range has only inactive
     /// segments that lie entirely below the last stable offset, the recovery point, and the first
     /// record younger than `min.compaction.lag.ms`.
-    ///
-    /// # Errors
-    /// An I/O error.
-    pub fn cleanable(
-        &self,
-        rules: &CleanRules,
-        progress: Option<CleanProgress>,
-        high_watermark: Offset,
-        now: Now,
-    ) -> Result<Option<Cleanable>, StorageError> {
-        let replication = Replication::CompleteAsOf(now.wall);
-        let backlog = self.clean_backlog(rules, progress, replication, high_watermark, now)?;
-        Ok(backlog.filter(|backlog| backlog.is_due).map(|backlog| backlog.range))
-    }
-
-    /// Like [`Log::cleanable`], but returns the dirty range and its size even if the log is not due
-    /// for compaction yet.
     ///
     /// # Errors
     /// An I/O error, or a corrupt batch header.
@@ -167,9 +141,16 @@ impl Log {
         // A compaction of only the held records would leave the log overdue.
         let delay_ms =
             if dirty_bytes > 0 { self.compaction_delay_ms(rules, start, now)? } else { 0 };
-        let range = Cleanable { first_dirty, upper_bound, dirty_ratio, overdue: delay_ms > 0 };
-        let is_due = range.overdue || dirty_ratio > rules.min_dirty_ratio;
-        Ok(Some(CleanBacklog { range, dirty_bytes, held_bytes, delay_ms, is_due }))
+        let is_due = delay_ms > 0 || dirty_ratio > rules.min_dirty_ratio;
+        Ok(Some(CleanBacklog {
+            first_dirty,
+            upper_bound,
+            dirty_ratio,
+            dirty_bytes,
+            held_bytes,
+            delay_ms,
+            is_due,
+        }))
     }
 
     /// Starts a compaction pass by capturing the segments and producer state that it needs.
@@ -182,11 +163,11 @@ impl Log {
     pub fn start_cleaning(
         &mut self,
         rules: &CleanRules,
-        cleanable: &Cleanable,
+        backlog: &CleanBacklog,
         now: Now,
     ) -> Result<CleanWork, StorageError> {
         self.finish_renames()?;
-        let upper = cleanable.upper_bound;
+        let upper = backlog.upper_bound;
         let end = self.segments.partition_point(|segment| segment.base < upper);
         let mut sources = Vec::with_capacity(end);
         for (at, segment) in self.segments.iter().take(end).enumerate() {
@@ -221,7 +202,7 @@ impl Log {
             },
             Snapshot {
                 sources,
-                first_dirty: cleanable.first_dirty,
+                first_dirty: backlog.first_dirty,
                 upper_bound: upper,
                 log_start: self.log_start,
                 aborted: self.aborted_transactions(first, upper)?,

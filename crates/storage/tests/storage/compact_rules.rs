@@ -178,7 +178,7 @@ fn the_cleanable_range_follows_dirty_ratio_lag_and_high_watermark() {
         ("not overdue", late(4 * HOUR), None, end, None),
         ("overdue", late(2 * HOUR), None, end, Some((0, 3))),
     ] {
-        let got = log.cleanable(&rules, progress, high_watermark, at(now)).unwrap();
+        let got = due_backlog(&log, &rules, progress, high_watermark, now).unwrap();
         let got = got.map(|c| (c.first_dirty.0, c.upper_bound.0));
         assert_eq!(got, want, "{name}");
     }
@@ -198,7 +198,7 @@ fn unflushed_records_and_open_transactions_are_not_compacted() {
     put(&mut log, "k", Some("x"), 0);
     seal(&mut log, 0);
     let upper = |log: &Log| {
-        log.cleanable(&ALWAYS, None, log.log_end_offset(), at(0)).unwrap().unwrap().upper_bound
+        due_backlog(log, &ALWAYS, None, log.log_end_offset(), 0).unwrap().unwrap().upper_bound
     };
     assert_eq!(upper(&log), Offset(2), "the transaction is open");
     model.end(&mut log, 1, true);

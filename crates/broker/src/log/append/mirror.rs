@@ -9,7 +9,7 @@ use ottla_protocol::mirror::WRONG_STATE;
 use ottla_protocol::records::{RecordError, WalkLimits};
 use ottla_replication::partition::{AppendOutcome, MirrorAppendError, Partition};
 use ottla_runtime::{LogSubject, info_if};
-use ottla_storage::{BatchRules, InvalidBatch, MirrorBatches, ProduceError};
+use ottla_storage::{BatchRules, InvalidBatch, MirrorBatches};
 
 use super::{BatchValidator, Failure, INLINE_INFLATED_BYTES_MAX, within_memory};
 use crate::log::{LogJob, LogManager};
@@ -50,7 +50,7 @@ impl LogManager {
             }
             Err(MirrorAppendError::ConditionFailed) => Ok(None),
             Err(MirrorAppendError::WrongState) => {
-                Err(Failure::Invalid(InvalidBatch::Other(WRONG_STATE.into(), NOT_ACTIVE.into())))
+                Err(Failure::Invalid(InvalidBatch::Other(WRONG_STATE, NOT_ACTIVE.into())))
             }
             Err(MirrorAppendError::Partition(error)) => Err(Failure::Rejected(error)),
         }
@@ -92,7 +92,7 @@ impl LogManager {
         *validator = BatchValidator::exhausted();
         let mut unlimited = u64::MAX;
         // This error is a placeholder, which the closure overwrites.
-        let mut result = Err(ProduceError::NoBatch.into());
+        let mut result = Err(InvalidBatch::NoBatch);
         self.ctx.runtime.run_blocking(&mut || result = validate(&mut unlimited));
         result
     }
@@ -109,9 +109,7 @@ impl BatchValidator {
 /// Gives every rejection a message, which the mirror shows. Producers get one only where Kafka sends one.
 fn with_message(error: &InvalidBatch) -> InvalidBatch {
     let message = match error {
-        InvalidBatch::Produce(ProduceError::Records(RecordError::InflatedTooLarge {
-            inflated_bytes_max,
-        })) => format!(
+        InvalidBatch::Records(RecordError::InflatedTooLarge { inflated_bytes_max }) => format!(
             "a batch decompresses to more than {inflated_bytes_max} bytes; set a larger \
              max.decompressed.message.bytes on the mirror topic"
         ),

@@ -98,7 +98,7 @@ impl Monitor {
         };
         for (_, backlog) in state.backlogs.iter().filter(|(log, _)| !state.failed.contains_key(log))
         {
-            status.max_dirty_ratio = status.max_dirty_ratio.max(backlog.range.dirty_ratio);
+            status.max_dirty_ratio = status.max_dirty_ratio.max(backlog.dirty_ratio);
             status.max_delay_ms = status.max_delay_ms.max(backlog.delay_ms);
         }
         let (mut read, mut written) = (0, 0);

@@ -14,7 +14,7 @@ use bytestring::ByteString;
 pub use event::{AuditActor, AuditEvent, AuditKind, AuditOutcome, Forwarder};
 use indexmap::IndexMap;
 use ottla_locks::Mutex;
-use ottla_protocol::Errors;
+use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Monotonic;
 use ottla_runtime::{LogLimit, LogSubject, Runtime, info_if};
 pub(crate) use requested::RequestedChanges;
@@ -136,9 +136,9 @@ impl AuditContext {
 
     /// Reports a change that the controller rejected, to the audit log only.
     fn report_failure(&self, resource: (&str, &str), code: i16) {
-        let error = Errors::from_code(code).unwrap_or(Errors::UnknownServerError);
+        let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
         let outcome = match error {
-            Errors::NotController | Errors::RequestTimedOut => AuditOutcome::Unknown,
+            ErrorCode::NotController | ErrorCode::RequestTimedOut => AuditOutcome::Unknown,
             _ => AuditOutcome::Failure,
         };
         self.audit(outcome, resource, &error.to_string());

@@ -115,7 +115,7 @@ use ottla_replication::partition::Partition;
 
 use ottla_protocol::codec::{ApiRequest, DecodeError, Decoder, Message};
 use ottla_protocol::ids::Monotonic;
-use ottla_protocol::{ApiKey, ApiKeys, ErrorCode, Errors, frame};
+use ottla_protocol::{ApiKey, ApiKeys, ErrorCode, frame};
 pub use ottla_security::Operation;
 use ottla_security::Resource;
 
@@ -639,14 +639,14 @@ fn handle_now<H: ApiHandler>(ctx: &Context<'_>, request: H::Request) -> ErasedRe
 }
 
 /// Builds a response with only a top-level error code, and a null message if the API has that field.
-fn error_response<R: Message>(error: impl Into<Errors>) -> R {
+fn error_response<R: Message>(error: ErrorCode) -> R {
     error_with_message(error, None)
 }
 
 /// Builds a response with only a top-level error code and message.
-fn error_with_message<R: Message>(error: impl Into<Errors>, message: Option<&str>) -> R {
+fn error_with_message<R: Message>(error: ErrorCode, message: Option<&str>) -> R {
     let mut response = R::default();
-    let has_error_code = response.fail(error.into().code(), message);
+    let has_error_code = response.fail(error.code(), message);
     debug_assert!(has_error_code, "{} has no top-level error code", R::NAME);
     response
 }

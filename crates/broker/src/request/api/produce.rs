@@ -344,13 +344,10 @@ fn reject_all(request: ProduceRequest, error: ErrorCode) -> Reply<ProduceRespons
     Reply::Now(ProduceResponse { responses: responses.collect(), ..ProduceResponse::default() })
 }
 
-pub(super) fn partition_error(
-    index: i32,
-    error: impl Into<ottla_protocol::Errors>,
-) -> PartitionProduceResponse {
+pub(super) fn partition_error(index: i32, error: ErrorCode) -> PartitionProduceResponse {
     PartitionProduceResponse {
         index,
-        error_code: error.into().code(),
+        error_code: error.code(),
         base_offset: -1,
         ..PartitionProduceResponse::default()
     }

@@ -245,7 +245,7 @@ pub(crate) fn try_start(
     progress: Option<CleanProgress>,
     now: i64,
 ) -> Result<Option<CleanWork>, StorageError> {
-    let cleanable = log.cleanable(rules, progress, log.log_end_offset(), at(now))?;
+    let cleanable = due_backlog(log, rules, progress, log.log_end_offset(), now)?;
     cleanable.map(|cleanable| log.start_cleaning(rules, &cleanable, at(now))).transpose()
 }
 
@@ -348,4 +348,17 @@ pub(crate) fn committed(log: &Log) -> (Vec<ReadRecord>, Vec<(i64, ControlType)>)
         }
     }
     (seen, controls)
+}
+
+/// Returns the dirty range of a fully replicated log, if it is due for compaction.
+pub(crate) fn due_backlog(
+    log: &Log,
+    rules: &CleanRules,
+    progress: Option<CleanProgress>,
+    high_watermark: Offset,
+    now: i64,
+) -> Result<Option<ottla_storage::CleanBacklog>, StorageError> {
+    let replication = ottla_storage::Replication::CompleteAsOf(at(now).wall);
+    let backlog = log.clean_backlog(rules, progress, replication, high_watermark, at(now))?;
+    Ok(backlog.filter(|backlog| backlog.is_due))
 }
