@@ -1,5 +1,6 @@
 //! Record batches: walking, reading and recompressing agree, and none of them panics.
 
+use ottla_config::{CleanupPolicy, TopicSettings};
 use ottla_protocol::ids::{
     LeaderEpoch, Monotonic, Now, Offset, ProducerEpoch, ProducerId, Timestamp,
 };
@@ -9,7 +10,8 @@ use ottla_protocol::records::{
     WalkLimits, crc32c, entry_bounds, patch_log_append_time, patch_max_timestamp, recompress, walk,
     walk_each,
 };
-use ottla_storage::{MirrorBatches, ProduceRules, validate};
+use ottla_storage::{BatchRules, MirrorBatches, validate_batch};
+use ottla_testkit::batch_rules;
 
 const LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 1 << 20 };
 const NOW: Now = Now { monotonic: Monotonic(0), wall: Timestamp(1_700_000_000_000) };
@@ -40,18 +42,21 @@ pub fn batches(data: &[u8]) {
         let sizes = records::batches(&bytes).flatten().map(|batch| batch.size());
         assert_eq!(sizes.sum::<usize>(), bytes.len(), "a mirror append has only whole batches");
     }
-    let rules = ProduceRules {
-        compact: mode & 8 != 0,
-        compression: (mode & 16 != 0).then_some(Compression::Lz4),
-        timestamp_type: if mode & 32 != 0 {
-            TimestampType::LogAppendTime
-        } else {
-            TimestampType::CreateTime
+    let rules = BatchRules {
+        topic: &TopicSettings {
+            cleanup_policy: CleanupPolicy { delete: true, compact: mode & 8 != 0 },
+            message_timestamp_type: if mode & 32 != 0 {
+                ottla_config::TimestampType::LogAppendTime
+            } else {
+                ottla_config::TimestampType::CreateTime
+            },
+            ..TopicSettings::default()
         },
+        compression: (mode & 16 != 0).then_some(Compression::Lz4),
         inflated_bytes_max: LIMITS.inflated_bytes_max,
-        ..ProduceRules::default()
+        ..batch_rules()
     };
-    if let Ok(valid) = validate(&bytes, &rules, NOW) {
+    if let Ok(valid) = validate_batch(&bytes, &rules, NOW) {
         let sealed = [&valid.header_bytes()[..], valid.payload()].concat();
         let batch = BatchView::parse(&sealed).expect("a validated batch is a batch");
         assert_eq!(batch.verify_crc(), Ok(()));

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 use ottla_protocol::records::{BatchBuilder, BatchOptions, batches, magic_of};
-use ottla_storage::{Log, LogConfig, OpenLog, ProduceRules, validate};
-use ottla_testkit::MemDisk;
+use ottla_storage::{Log, OpenLog, validate_batch};
+use ottla_testkit::{MemDisk, WithTopic, batch_rules, log_settings};
 
 use crate::batches::{Repair, samples};
 use crate::input::{Input, chunk};
@@ -80,13 +80,12 @@ fn put_files(disk: &MemDisk, repair: Repair, input: &mut Input<'_>) {
 }
 
 fn open(disk: &MemDisk, options: OpenLog) -> Option<Log> {
-    let config = LogConfig {
-        segment_bytes: 4096,
-        index_interval_bytes: 64,
-        segment_index_bytes: 1024,
-        ..LogConfig::default()
-    };
-    let opened = Log::open(Arc::new(disk.clone()), PathBuf::from(DIR), config, options);
+    let config = log_settings().with_topic(|topic| {
+        topic.segment_bytes = 4096;
+        topic.index_interval_bytes = 64;
+        topic.segment_index_bytes = 1024;
+    });
+    let opened = Log::with_settings(Arc::new(disk.clone()), PathBuf::from(DIR), config, options);
     opened.ok().map(|(log, _)| log)
 }
 
@@ -142,7 +141,7 @@ fn exercise(log: &mut Log, mode: u8) -> Result<(), Box<dyn Error>> {
     let mut batch = BatchBuilder::new(BatchOptions::default());
     batch.append(NOW.wall, Some(b"k"), Some(b"new"))?;
     let batch = batch.build()?;
-    let valid = validate(&batch, &ProduceRules::default(), NOW)?;
+    let valid = validate_batch(&batch, &batch_rules(), NOW)?;
     let end = log.log_end_offset();
     let epoch = log.latest_epoch().unwrap_or(LeaderEpoch(0));
     let appended = log.append_as_leader(&valid, None, epoch, NOW)?;

@@ -19,6 +19,7 @@ mod released_fields;
 mod rng;
 mod scratch;
 mod script;
+mod settings;
 
 pub use mem_disk::{Errno, Fault, MemDisk, OpKind, OpRecord};
 #[doc(hidden)]
@@ -26,3 +27,4 @@ pub use released_fields::released_field;
 pub use rng::Rng;
 pub use scratch::scratch;
 pub use script::run_script;
+pub use settings::{WithTopic, batch_rules, log_settings};

@@ -11,14 +11,13 @@ use std::thread;
 
 use bytes::Bytes;
 use ottla_protocol::codec::ApiRequest;
-use ottla_protocol::frame;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 use ottla_protocol::messages::*;
 use ottla_protocol::records::{BatchBuilder, BatchOptions, WalkLimits, batches, records};
-use ottla_protocol::{ByteString, Records};
-use ottla_storage::{Log, LogConfig, LogSlice, OpenLog, ProduceRules, validate};
+use ottla_protocol::{ByteString, Records, frame};
+use ottla_storage::{Log, LogSlice, OpenLog, validate_batch};
 use ottla_test_node::node::{Client, Node, formatted};
-use ottla_testkit::{MemDisk, Rng};
+use ottla_testkit::{MemDisk, Rng, WithTopic, batch_rules, log_settings};
 use parking_lot::Mutex;
 
 const TOPIC: ByteString = ByteString::from_static("t");
@@ -198,11 +197,14 @@ fn check_slice(slice: &LogSlice, bytes: &[u8], generation: u64) {
 
 #[test]
 fn a_slice_that_is_intact_after_its_read_holds_what_was_there() {
-    let config = LogConfig { segment_bytes: 2000, index_interval_bytes: 200, ..Default::default() };
+    let config = log_settings().with_topic(|topic| {
+        topic.segment_bytes = 2000;
+        topic.index_interval_bytes = 200;
+    });
     let options =
         OpenLog { recovery_point: Offset(0), log_start_offset: Offset(0), clean: true, now: NOW };
     let disk = Arc::new(MemDisk::with_dirs(&["/data"]));
-    let (log, _) = Log::open(disk, PathBuf::from("/data/t-0"), config, options).unwrap();
+    let (log, _) = Log::with_settings(disk, PathBuf::from("/data/t-0"), config, options).unwrap();
     let log = Mutex::new(log);
     let (generation, done) = (AtomicU64::new(0), AtomicBool::new(false));
     let (intact, disturbed) = (AtomicU64::new(0), AtomicU64::new(0));
@@ -243,7 +245,7 @@ fn a_slice_that_is_intact_after_its_read_holds_what_was_there() {
                 let value =
                     format!("{} {}", generation.load(Ordering::SeqCst), log.log_end_offset());
                 let batch = batch(&value);
-                let valid = validate(&batch, &ProduceRules::default(), NOW).unwrap();
+                let valid = validate_batch(&batch, &batch_rules(), NOW).unwrap();
                 log.append_as_leader(&valid, None, LeaderEpoch(0), NOW).unwrap();
             }
             pause(&mut rng);

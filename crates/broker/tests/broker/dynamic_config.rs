@@ -4,15 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_broker::Partition;
-use ottla_broker::log::topic_config;
-use ottla_config::{Kind, Support, TopicConfig, UpdateMode};
+use ottla_config::{Kind, Support, TopicSettings, UpdateMode};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages as m;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use ottla_storage::{LogConfig, ProduceRules};
+use ottla_storage::{BatchRules, LogSettings};
 use ottla_test_node::node::{DIR, Node, formatted, formatted_with};
 
 pub(crate) const TOPIC: i8 = 2;
@@ -20,9 +19,14 @@ pub(crate) const BROKER: i8 = 4;
 
 /// A partition's settings, converted to the released types.
 struct Running {
-    topic: Arc<TopicConfig>,
-    log: LogConfig,
-    produce: ProduceRules,
+    topic: Arc<TopicSettings>,
+    log: LogSettings,
+}
+
+impl Running {
+    fn rules(&self) -> BatchRules<'_> {
+        BatchRules::new(&self.topic, 13)
+    }
 }
 
 /// A setting of a topic, the broker's setting that supplies its default, a value, and what the
@@ -35,28 +39,35 @@ const OF_TOPICS: &[OfTopic] = &[
         "cleanup.policy",
         "log.cleanup.policy",
         "compact",
-        |r| format!("{} {} {}", r.log.cleanup_delete, r.log.cleanup_compact, r.produce.compact),
+        |r| {
+            format!(
+                "{} {} {}",
+                r.log.topic.cleanup_policy.delete,
+                r.log.topic.cleanup_policy.compact,
+                r.topic.cleanup_policy.compact
+            )
+        },
         "false true true",
     ),
     OfTopic(
         "compression.type",
         "compression.type",
         "zstd",
-        |r| format!("{:?}", r.produce.compression),
+        |r| format!("{:?}", r.rules().compression),
         "Some(Zstd)",
     ),
     OfTopic(
         "compression.gzip.level",
         "compression.gzip.level",
         "7",
-        |r| r.topic.gzip_level.to_string(),
+        |r| r.topic.compression_gzip_level.to_string(),
         "7",
     ),
     OfTopic(
         "compression.zstd.level",
         "compression.zstd.level",
         "9",
-        |r| r.topic.zstd_level.to_string(),
+        |r| r.topic.compression_zstd_level.to_string(),
         "9",
     ),
     OfTopic(
@@ -70,22 +81,22 @@ const OF_TOPICS: &[OfTopic] = &[
         "file.delete.delay.ms",
         "log.segment.delete.delay.ms",
         "12",
-        |r| r.log.file_delete_delay_ms.to_string(),
+        |r| r.log.topic.file_delete_delay_ms.to_string(),
         "12",
     ),
     OfTopic(
         "flush.messages",
         "log.flush.interval.messages",
         "13",
-        |r| r.log.flush_messages.to_string(),
+        |r| r.log.topic.flush_messages.to_string(),
         "13",
     ),
-    OfTopic("flush.ms", "log.flush.interval.ms", "14", |r| r.log.flush_ms.to_string(), "14"),
+    OfTopic("flush.ms", "log.flush.interval.ms", "14", |r| r.log.topic.flush_ms.to_string(), "14"),
     OfTopic(
         "index.interval.bytes",
         "log.index.interval.bytes",
         "15",
-        |r| r.log.index_interval_bytes.to_string(),
+        |r| r.log.topic.index_interval_bytes.to_string(),
         "15",
     ),
     OfTopic(
@@ -106,35 +117,35 @@ const OF_TOPICS: &[OfTopic] = &[
         "max.decompressed.message.bytes",
         "max.decompressed.message.bytes",
         "18000",
-        |r| r.produce.inflated_bytes_max.to_string(),
+        |r| r.rules().inflated_bytes_max.to_string(),
         "18000",
     ),
     OfTopic(
         "max.message.bytes",
         "message.max.bytes",
         "19000",
-        |r| format!("{} {}", r.produce.max_message_bytes, r.log.max_message_bytes),
+        |r| format!("{} {}", r.topic.max_message_bytes, r.log.topic.max_message_bytes),
         "19000 19000",
     ),
     OfTopic(
         "message.timestamp.after.max.ms",
         "log.message.timestamp.after.max.ms",
         "20",
-        |r| r.produce.timestamp_after_max_ms.to_string(),
+        |r| r.topic.message_timestamp_after_max_ms.to_string(),
         "20",
     ),
     OfTopic(
         "message.timestamp.before.max.ms",
         "log.message.timestamp.before.max.ms",
         "21",
-        |r| r.produce.timestamp_before_max_ms.to_string(),
+        |r| r.topic.message_timestamp_before_max_ms.to_string(),
         "21",
     ),
     OfTopic(
         "message.timestamp.type",
         "log.message.timestamp.type",
         "LogAppendTime",
-        |r| format!("{:?}", r.produce.timestamp_type),
+        |r| format!("{:?}", r.rules().timestamp_type()),
         "LogAppendTime",
     ),
     OfTopic(
@@ -151,43 +162,55 @@ const OF_TOPICS: &[OfTopic] = &[
         |r| r.topic.min_insync_replicas.to_string(),
         "2",
     ),
-    OfTopic("preallocate", "log.preallocate", "true", |r| r.log.preallocate.to_string(), "true"),
+    OfTopic(
+        "preallocate",
+        "log.preallocate",
+        "true",
+        |r| r.log.topic.preallocate.to_string(),
+        "true",
+    ),
     OfTopic(
         "retention.bytes",
         "log.retention.bytes",
         "24",
-        |r| r.log.retention_bytes.to_string(),
+        |r| r.log.topic.retention_bytes.to_string(),
         "24",
     ),
-    OfTopic("retention.ms", "log.retention.ms", "25", |r| r.log.retention_ms.to_string(), "25"),
+    OfTopic(
+        "retention.ms",
+        "log.retention.ms",
+        "25",
+        |r| r.log.topic.retention_ms.to_string(),
+        "25",
+    ),
     OfTopic(
         "segment.bytes",
         "log.segment.bytes",
         "2097152",
-        |r| r.log.segment_bytes.to_string(),
+        |r| r.log.topic.segment_bytes.to_string(),
         "2097152",
     ),
     OfTopic(
         "segment.index.bytes",
         "log.index.size.max.bytes",
         "27000",
-        |r| r.log.segment_index_bytes.to_string(),
+        |r| r.log.topic.segment_index_bytes.to_string(),
         "27000",
     ),
     OfTopic(
         "segment.jitter.ms",
         "log.roll.jitter.ms",
         "1",
-        |r| format!("{} {}", r.topic.segment_jitter_ms, r.log.segment_jitter_ms),
+        |r| format!("{} {}", r.topic.segment_jitter_ms, r.log.roll_jitter_ms),
         "1 0",
     ),
-    OfTopic("segment.ms", "log.roll.ms", "29", |r| r.log.segment_ms.to_string(), "29"),
+    OfTopic("segment.ms", "log.roll.ms", "29", |r| r.log.roll_ms.to_string(), "29"),
     // The controller reads it in the metadata when it elects.
     OfTopic(
         "unclean.leader.election.enable",
         "unclean.leader.election.enable",
         "true",
-        |r| r.topic.unclean_leader_election.to_string(),
+        |r| r.topic.unclean_leader_election_enable.to_string(),
         "true",
     ),
 ];
@@ -319,7 +342,7 @@ const OF_TIERED_STORAGE: &[&str] = &[
     "remote.log.reader.threads",
 ];
 
-/// The settings behind `TopicConfig::tiering`, which `ottla-config` tests.
+/// The settings behind `TopicSettings::tiering`, which `ottla-config` tests.
 const OF_TIERED_TOPICS: &[&str] = &[
     "local.retention.bytes",
     "local.retention.ms",
@@ -388,11 +411,7 @@ pub(crate) fn partition(node: &Node) -> Arc<Partition> {
 
 fn running(node: &Node) -> Running {
     let partition = partition(node);
-    Running {
-        topic: partition.topic_config(),
-        log: partition.with_log(None, |log, _| log.config().clone()).unwrap(),
-        produce: partition.produce_rules(9),
-    }
+    Running { topic: Arc::clone(&partition.topic_settings()), log: partition.log_settings() }
 }
 
 fn names(of: &[OfTopic]) -> impl Iterator<Item = &'static str> {
@@ -410,15 +429,11 @@ fn is_later_topic_setting(name: &str) -> bool {
 }
 
 #[test]
-fn the_released_functions_return_what_a_partition_uses() {
+fn the_jitter_of_a_log_stays_below_its_roll_interval() {
     let node = node();
     set(&node, (TOPIC, "t"), ("segment.ms", Some("50")));
-    let broker = node.broker.config();
-    let mut topic = topic_config::config(&node.broker.image(), &broker, "t");
-    assert_eq!(topic, *running(&node).topic);
-    assert_eq!(topic_config::log_config(&topic, &broker, 57), running(&node).log);
-    topic.segment_jitter_ms = 100;
-    assert_eq!(topic_config::log_config(&topic, &broker, 57).segment_jitter_ms, 7);
+    set(&node, (TOPIC, "t"), ("segment.jitter.ms", Some("100")));
+    assert_eq!(LogSettings::new(running(&node).topic, &node.broker.config(), 57).roll_jitter_ms, 7);
 }
 
 #[test]

@@ -8,9 +8,9 @@ use ottla_protocol::messages::{DeleteTopicsRequest, ProduceRequest};
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use ottla_protocol::{ErrorCode, Records};
 use ottla_runtime::{Identity, MetadataCache};
-use ottla_storage::{ProduceRules, validate};
+use ottla_storage::validate_batch;
 use ottla_test_node::node::{Node, formatted};
-use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind, batch_rules};
 
 use crate::fetch::{create, produce};
 
@@ -196,7 +196,7 @@ fn a_rejected_batch_that_reaches_the_log_without_a_retry_here_holds_nothing_back
     let rig = Rig::new(formatted(), &[]);
     rig.reject(0);
     let (bytes, now) = (rig.batch(0), rig.node.world.now());
-    let batch = validate(&bytes, &ProduceRules::default(), now).unwrap();
+    let batch = validate_batch(&bytes, &batch_rules(), now).unwrap();
     rig.node.broker.partitions.all()[0].append(&batch, None, now).unwrap();
     assert_eq!(rig.send([2, 1]), [OUT_OF_ORDER, OK]);
 }

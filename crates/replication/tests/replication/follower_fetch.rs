@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use ottla_config::{ThrottledReplicas, TopicConfig};
+use ottla_config::{ThrottledReplicas, TopicSettings};
 use ottla_fixtures::fake::{Deps, LOCAL, SentRequest, TOPIC_ID, image, only, topic};
 use ottla_locks::Mutex;
 use ottla_protocol::ids::{LeaderEpoch, Offset};
@@ -26,7 +26,6 @@ use ottla_protocol::{ErrorCode, MetadataMessage, Records};
 use ottla_replication::partition::{Directory, Partition};
 use ottla_replication::{LocalLogs, Partitions, ReplicaJob, ReplicaManager};
 use ottla_runtime::Runtime;
-use ottla_storage::LogConfig;
 
 const MIB: i32 = 1 << 20;
 const WAIT_MS: i32 = 500;
@@ -118,16 +117,13 @@ impl Follower {
         self.deps.partitions.get(TOPIC_ID, index).unwrap()
     }
 
-    fn configure(&self, index: i32, change: impl Fn(&mut LogConfig, &mut TopicConfig)) {
-        let partition = self.partition(index);
-        let (mut log, mut topic) = (partition.log_config(), (*partition.topic_config()).clone());
-        change(&mut log, &mut topic);
-        partition.configure(log, Arc::new(topic));
+    fn configure(&self, index: i32, change: impl FnOnce(&mut TopicSettings)) {
+        crate::configure(&self.partition(index), change);
         self.manager.on_config_changed();
     }
 
     fn sync_every_append(&self, index: i32) {
-        self.configure(index, |log, topic| (log.flush_messages, topic.flush_messages) = (1, 1));
+        self.configure(index, |topic| topic.flush_messages = 1);
     }
 
     fn resize(&self, fetchers: &str) {
@@ -448,7 +444,7 @@ fn on_a_long_link_fsyncs_that_end_close_together_share_a_fetch() {
 #[test]
 fn a_roll_that_syncs_does_not_delay_the_other_partitions() {
     let mut follower = Follower::new(2, &[]);
-    follower.configure(0, |log, _| log.segment_bytes = 1500);
+    follower.configure(0, |topic| topic.segment_bytes = 1500);
     follower.start();
     assert!(follower.respond(0, vec![follower.record(0, 1000)]).is_empty());
     // The name of the first segment is not durable yet.
@@ -491,9 +487,9 @@ fn a_fetch_keeps_its_size_if_that_is_set_or_throttled_or_the_link_is_short() {
     for case in ["set", "short", "leader", "follower"] {
         let mut follower = Follower::new(2, if case == "set" { &set } else { &[] });
         follower.round_trip_ms = if case == "short" { 1 } else { 80 };
-        follower.configure(0, |_, topic| match case {
-            "leader" => topic.leader_throttled = ThrottledReplicas::All,
-            "follower" => topic.follower_throttled = ThrottledReplicas::All,
+        follower.configure(0, |topic| match case {
+            "leader" => topic.leader_replication_throttled_replicas = ThrottledReplicas::All,
+            "follower" => topic.follower_replication_throttled_replicas = ThrottledReplicas::All,
             _ => {}
         });
         follower.start();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_config::TopicConfig;
+use crate::configure;
 use ottla_fixtures::fake::{BROKER_EPOCH, Deps, LOCAL, SentRequest, TOPIC_ID, image, only, topic};
 use ottla_metadata::ControllerCommand;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
@@ -16,8 +16,8 @@ use ottla_replication::partition::{Directory, Partition, PartitionName, Unsynced
 use ottla_replication::{LocalLogs, Partitions, ReplicaJob, ReplicaManager};
 use ottla_runtime::Runtime;
 use ottla_runtime::wait::{Waiter, Wake};
-use ottla_storage::{Log, LogConfig, OpenLog};
-use ottla_testkit::MemDisk;
+use ottla_storage::{Log, OpenLog};
+use ottla_testkit::{MemDisk, log_settings};
 
 const LAG_MAX_MS: i64 = 10_000;
 
@@ -207,7 +207,7 @@ fn a_snapshot_of_the_replicas_is_sorted_by_topic_id_and_index() {
         let name = PartitionName { topic: "orders".into(), topic_id, index };
         let (disk, directory) = (Arc::new(MemDisk::with_dirs(&["/data"])), partition.directory());
         let path = directory.path.join(name.to_string());
-        let (log, _) = Log::open(disk, path, LogConfig::default(), options).unwrap();
+        let (log, _) = Log::with_settings(disk, path, log_settings(), options).unwrap();
         let config = Arc::clone(&partition.topic_config());
         partitions.insert(Arc::new(Partition::new(name, directory, log, config)));
     }
@@ -233,8 +233,7 @@ fn a_directory_remembers_that_a_log_was_ahead_of_the_metadata() {
 #[test]
 fn below_min_isr_only_the_leader_reports_not_enough_replicas() {
     let Fixture { deps, partition, .. } = Fixture::new();
-    let config = TopicConfig { min_insync_replicas: 2, ..(*partition.topic_config()).clone() };
-    partition.configure(partition.log_config(), Arc::new(config));
+    configure(&partition, |topic| topic.min_insync_replicas = 2);
     let mut state = deps.cache.image().partition(TOPIC_ID, partition.name.index).unwrap().clone();
     for (leader, want) in
         [(LOCAL, ErrorCode::NotEnoughReplicas), (2, ErrorCode::NotLeaderOrFollower)]
@@ -249,8 +248,7 @@ fn below_min_isr_only_the_leader_reports_not_enough_replicas() {
 #[test]
 fn unsynced_records_are_flushed_when_commits_begin_to_need_an_fsync() {
     let Fixture { deps, partition, .. } = Fixture::with_lagging_follower();
-    let config = LogConfig { flush_messages: 1, ..partition.log_config() };
-    partition.configure(config, Arc::clone(&partition.topic_config()));
+    configure(&partition, |topic| topic.flush_messages = 1);
     assert!(matches!(partition.unsynced(deps.runtime.now()), Unsynced::Due));
 }
 
@@ -273,9 +271,10 @@ fn without_a_commit_only_a_change_that_decides_a_waiting_write_wakes_it() {
         partition.flushed(work.run().map(|()| work.covers), deps.runtime.now());
     };
     let configure = |flush_messages, min_insync_replicas| {
-        let topic = TopicConfig { min_insync_replicas, ..(*partition.topic_config()).clone() };
-        partition
-            .configure(LogConfig { flush_messages, ..partition.log_config() }, Arc::new(topic));
+        configure(&partition, |topic| {
+            topic.flush_messages = flush_messages;
+            topic.min_insync_replicas = min_insync_replicas;
+        });
     };
     let shrink_isr = || {
         let image = deps.cache.image();
@@ -310,38 +309,6 @@ fn a_flush_that_ends_while_flushes_are_suspended_does_not_advance_the_recovery_p
     assert_eq!((partition.recovery_point(), partition.request_flush()), (Offset(0), false));
     partition.release_flushes();
     assert!(partition.request_flush());
-}
-
-#[test]
-#[expect(deprecated, reason = "tests the released method")]
-fn flushes_can_be_held_only_while_none_runs() {
-    let Fixture { deps, partition, .. } = Fixture::with_lagging_follower();
-    assert!(partition.request_flush());
-    let work = partition.flush_work().unwrap();
-    assert!(!partition.hold_flushes());
-    partition.flushed(work.run().map(|()| work.covers), deps.runtime.now());
-    assert_eq!(partition.recovery_point(), Offset(1));
-    assert!(partition.hold_flushes() && !partition.request_flush());
-    partition.release_flushes();
-    assert!(partition.request_flush());
-}
-
-#[test]
-#[expect(deprecated, reason = "tests the released method")]
-fn a_switch_with_held_flushes_starts_the_flush_that_its_caller_submits() {
-    let Fixture { deps, partition, .. } = Fixture::new();
-    let (disk, now) = (Arc::new(MemDisk::with_dirs(&["/more"])), deps.runtime.now());
-    let options =
-        OpenLog { recovery_point: Offset(0), log_start_offset: Offset(0), clean: false, now };
-    let (mut copy, _) =
-        Log::open(disk, "/more/orders-0".into(), LogConfig::default(), options).unwrap();
-    assert!(partition.hold_flushes());
-    assert_eq!(
-        partition.switch_log::<()>(&mut copy, &partition.directory(), |_, _| Ok(true)),
-        Ok(true)
-    );
-    partition.release_flushes();
-    assert!(!partition.request_flush(), "two flushes would run at once");
 }
 
 #[test]

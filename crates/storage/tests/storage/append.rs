@@ -2,8 +2,8 @@
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Offset;
-use ottla_storage::{ProduceRules, validate};
-use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
+use ottla_storage::validate_batch;
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind, batch_rules};
 
 use crate::common::*;
 
@@ -19,8 +19,8 @@ fn batches_are_appended_together_only_at_the_producers_next_sequence() {
         let (mut log, _) = open(&MemDisk::with_dirs(&["/data"]), &small(), clean()).unwrap();
         append(&mut log, &build(idempotent(7, 1, 0), 0, &["v"])).unwrap();
         let bytes = sequences.map(|sequence| build(idempotent(7, epoch, sequence), 0, &["v"]));
-        let rules = ProduceRules::default();
-        let batches = bytes.each_ref().map(|bytes| validate(bytes, &rules, at(0)).unwrap());
+        let rules = batch_rules();
+        let batches = bytes.each_ref().map(|bytes| validate_batch(bytes, &rules, at(0)).unwrap());
         let appended = log.append_together(&batches, EPOCH, at(0)).unwrap();
         let offsets: Vec<_> = appended.iter().map(|batch| batch.base_offset.0).collect();
         assert_eq!(offsets, expected, "{name}");

@@ -7,10 +7,8 @@ use crate::common::*;
 use crate::compaction::*;
 use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{BatchHeader, BatchOptions, Compression, ControlType, batches};
-use ottla_storage::{
-    CleanProgress, CleanRules, Cleaning, Disk, Installing, Log, LogConfig, inspect,
-};
-use ottla_testkit::{MemDisk, OpKind};
+use ottla_storage::{CleanProgress, CleanRules, Cleaning, Disk, Installing, Log, inspect};
+use ottla_testkit::{MemDisk, OpKind, WithTopic, batch_rules};
 
 const ALWAYS: CleanRules = CleanRules {
     min_dirty_ratio: 0.0,
@@ -141,8 +139,8 @@ fn a_fully_compacted_segment_keeps_its_last_offset() {
     seal(&mut log, 0);
     put(&mut log, "k", Some("last"), 0);
     seal(&mut log, 0);
-    let config = LogConfig { segment_bytes: 100, ..small_compacted() };
-    log.update_config(config);
+    let config = small_compacted().with_topic(|topic| topic.segment_bytes = 100);
+    log.set_settings(config);
     clean(&mut log, 0);
     let got: Vec<_> = headers(&log).iter().map(|h| (h.base_offset.0, h.records_count)).collect();
     assert_eq!(got, [(3, 0), (4, 1)]);
@@ -374,7 +372,7 @@ fn the_largest_timestamp_is_that_of_a_remaining_record() {
         seal(&mut log, 0);
         put(&mut log, "k", Some("2"), 10);
         seal(&mut log, 0);
-        log.update_config(LogConfig { segment_bytes: 150, ..small_compacted() });
+        log.set_settings(small_compacted().with_topic(|topic| topic.segment_bytes = 150));
         clean(&mut log, 0);
         let found = log.reader().max_timestamp().unwrap().unwrap();
         assert_eq!((found.offset, found.timestamp), (Offset(0), Timestamp(T0 + 50)));
@@ -396,7 +394,7 @@ fn an_unlimited_delete_retention_sets_no_delete_horizon() {
 #[test]
 fn segments_are_merged_if_their_indexes_fit() {
     let (_disk, mut log) = new_log();
-    log.update_config(LogConfig { index_interval_bytes: 0, ..small_compacted() });
+    log.set_settings(small_compacted().with_topic(|topic| topic.index_interval_bytes = 0));
     for key in ["a", "b", "c"] {
         put(&mut log, key, Some("v"), 0);
         seal(&mut log, 0);
@@ -443,7 +441,7 @@ fn the_time_of_a_removed_record_is_that_of_the_next_batch() {
     seal(&mut log, 0);
     put(&mut log, "k", Some("2"), 20);
     seal(&mut log, 0);
-    log.update_config(LogConfig { segment_bytes: 100, ..small_compacted() });
+    log.set_settings(small_compacted().with_topic(|topic| topic.segment_bytes = 100));
     clean(&mut log, 0);
     assert_eq!(headers(&log)[0].records_count, 0);
     assert_eq!(log.reader().written_at(Offset(0)).unwrap(), Some(Timestamp(T0 + 20)));
@@ -465,7 +463,7 @@ fn a_record_with_the_key_of_a_transaction_marker_does_not_replace_the_marker() {
 /// A log with one cleanable segment of `count` batches, of which compaction removes only the first.
 fn with_one_obsolete_batch(count: i64) -> (MemDisk, Log) {
     let (disk, mut log) = new_log();
-    log.update_config(LogConfig { segment_bytes: 1 << 20, ..small_compacted() });
+    log.set_settings(small_compacted().with_topic(|topic| topic.segment_bytes = 1 << 20));
     for i in 0..count {
         put(&mut log, &i.max(1).to_string(), Some("v"), i);
     }
@@ -509,7 +507,7 @@ fn segments_are_not_merged_beyond_segment_index_bytes() {
         seal(&mut log, 0);
     }
     // Each segment has one time index entry of 12 bytes.
-    log.update_config(LogConfig { segment_index_bytes: 36, ..small_compacted() });
+    log.set_settings(small_compacted().with_topic(|topic| topic.segment_index_bytes = 36));
     clean(&mut log, 0);
     assert_eq!(log.segment_bases().collect::<Vec<_>>(), [0, 3, 5].map(Offset));
 }
@@ -521,8 +519,8 @@ fn recovery_keeps_the_start_of_an_epoch_whose_first_batch_was_compacted() {
         let old = ottla_protocol::ids::LeaderEpoch(2);
         let mut builder = ottla_protocol::records::BatchBuilder::new(BatchOptions::default());
         builder.append(Timestamp(T0), Some("k".as_bytes()), Some("v".as_bytes())).unwrap();
-        let (bytes, rules) = (builder.build().unwrap(), ottla_storage::ProduceRules::default());
-        let valid = ottla_storage::validate(&bytes, &rules, at(0)).unwrap();
+        let (bytes, rules) = (builder.build().unwrap(), batch_rules());
+        let valid = ottla_storage::validate_batch(&bytes, &rules, at(0)).unwrap();
         log.append_as_leader(&valid, None, old, at(0)).unwrap();
         put(&mut log, "x", Some("1"), 0);
         put(&mut log, "x", Some("2"), 0);

@@ -4,8 +4,8 @@ use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{
     BatchBuilder, BatchHeader, BatchOptions, Compression, batches, placeholder,
 };
-use ottla_storage::{Log, LogConfig, LogSlice, ReadError, StorageError};
-use ottla_testkit::{MemDisk, OpKind, Rng};
+use ottla_storage::{Log, LogSettings, LogSlice, ReadError, StorageError};
+use ottla_testkit::{MemDisk, OpKind, Rng, WithTopic, log_settings};
 
 use crate::common::*;
 use crate::compaction::{append_marker, small_compacted};
@@ -26,14 +26,14 @@ fn extend(log: &mut Log, layout: &str) {
     }
 }
 
-fn new_log(config: &LogConfig, layout: &str) -> (MemDisk, Log) {
+fn new_log(config: &LogSettings, layout: &str) -> (MemDisk, Log) {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (mut log, _) = open(&disk, config, clean()).unwrap();
     extend(&mut log, layout);
     (disk, log)
 }
 
-fn restart(disk: &MemDisk, mut log: Log, config: &LogConfig) -> Log {
+fn restart(disk: &MemDisk, mut log: Log, config: &LogSettings) -> Log {
     log.close(at(0)).unwrap();
     open(disk, config, clean()).unwrap().0
 }
@@ -127,7 +127,7 @@ fn a_consumer_gets_every_record_across_rolls_truncations_and_restarts() {
 
 #[test]
 fn any_range_of_a_slice_with_omitted_batches_can_be_loaded_and_read() {
-    let config = LogConfig { cleanup_compact: true, ..LogConfig::default() };
+    let config = log_settings().with_topic(|topic| topic.cleanup_policy.compact = true);
     let (disk, log) = new_log(&config, &"r---rr-".repeat(200));
     let slice = log.reader().read_for_consumer(Offset(7), u32::MAX, Offset(1400), true).unwrap();
     assert_eq!(slice.len + slice.trimmed_bytes(), 199 * (3 * 70 + 4 * 61));
@@ -147,7 +147,8 @@ fn only_the_first_read_of_a_reopened_compacted_log_pays_for_the_search() {
     for (cleanup_compact, is_reopened, pays) in
         [(false, true, false), (true, false, false), (true, true, true)]
     {
-        let config = LogConfig { cleanup_compact, ..LogConfig::default() };
+        let config =
+            log_settings().with_topic(|topic| topic.cleanup_policy.compact = cleanup_compact);
         let (disk, mut log) = new_log(&config, &"r".repeat(500));
         if is_reopened {
             log = restart(&disk, log, &config);
@@ -169,7 +170,7 @@ fn only_the_first_read_of_a_reopened_compacted_log_pays_for_the_search() {
 
 #[test]
 fn a_long_run_of_uncached_empty_batches_takes_few_loads() {
-    let config = LogConfig { cleanup_compact: true, ..LogConfig::default() };
+    let config = log_settings().with_topic(|topic| topic.cleanup_policy.compact = true);
     let (disk, log) = new_log(&config, &format!("{}r", "-".repeat(20_000)));
     let log = restart(&disk, log, &config);
     disk.evict("*.log");

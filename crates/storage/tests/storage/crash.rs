@@ -10,8 +10,8 @@ use crate::common::*;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerId};
 use ottla_storage::dirs::PartitionMetadata;
-use ottla_storage::{AppendError, Disk, Log, LogConfig, SharedFlush, StorageError, is_temporary};
-use ottla_testkit::{Errno, Fault, MemDisk, OpKind, Rng};
+use ottla_storage::{AppendError, Disk, Log, LogSettings, SharedFlush, StorageError, is_temporary};
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind, Rng, WithTopic, log_settings};
 
 /// The expected value at each offset, and the number of flushed records.
 #[derive(Clone, Default)]
@@ -25,13 +25,14 @@ struct Model {
     written: u32,
 }
 
-fn config() -> LogConfig {
-    LogConfig {
-        segment_bytes: 24_000,
-        index_interval_bytes: 1000,
-        segment_index_bytes: 4096,
+fn config() -> LogSettings {
+    LogSettings {
         snapshot_bytes: 5000,
-        ..LogConfig::default()
+        ..log_settings().with_topic(|topic| {
+            topic.segment_bytes = 24_000;
+            topic.index_interval_bytes = 1000;
+            topic.segment_index_bytes = 4096;
+        })
     }
 }
 
@@ -257,7 +258,8 @@ fn a_log_whose_directory_was_renamed_is_found_there_once_it_is_flushed() {
     let moving = PathBuf::from("/data/moving");
     let shared = Arc::new(disk.clone());
     let (mut log, _) =
-        Log::open(Arc::clone(&shared), moving.clone(), config(), unclean(Offset(0))).unwrap();
+        Log::with_settings(Arc::clone(&shared), moving.clone(), config(), unclean(Offset(0)))
+            .unwrap();
     append(&mut log, &batch(0, &["a", "b"])).unwrap();
     flush(&mut log);
     assert_eq!(log.flushed_offset(), Offset(2));
@@ -285,14 +287,14 @@ fn a_crash_while_retention_deletes_keeps_the_end_of_the_log() {
 /// crash happened before retention finished.
 fn crash_during_retention(records: i32, retention_bytes: i64, ops: u64) -> bool {
     let disk = MemDisk::with_dirs(&["/data"]);
-    let config = LogConfig { retention_ms: -1, ..small() };
+    let config = small().with_topic(|topic| topic.retention_ms = -1);
     let (mut log, _) = open(&disk, &config, unclean(Offset(0))).unwrap();
     for i in 0..records {
         append(&mut log, &build(idempotent(7, 0, i), 0, &["x".repeat(100).as_str()])).unwrap();
     }
     flush(&mut log);
     let end = log.log_end_offset();
-    log.update_config(LogConfig { retention_bytes, ..config.clone() });
+    log.set_settings(config.with_topic(|topic| topic.retention_bytes = retention_bytes));
     disk.crash_after_ops(ops);
     let done = log.enforce_retention(end, at(0));
     let done = done.map(|retired| retired.expect("something to delete").names.run());
@@ -318,7 +320,10 @@ fn crash_during_retention(records: i32, retention_bytes: i64, ops: u64) -> bool 
 fn flushed_records_survive_the_deletion_of_unsynced_segments() {
     for shared in [false, true] {
         let disk = MemDisk::with_dirs(&["/data"]);
-        let config = LogConfig { retention_bytes: 2500, retention_ms: -1, ..small() };
+        let config = small().with_topic(|topic| {
+            topic.retention_bytes = 2500;
+            topic.retention_ms = -1;
+        });
         let (mut log, _) = open(&disk, &config, unclean(Offset(0))).unwrap();
         for i in 0..40 {
             append(&mut log, &build(idempotent(7, 0, i), 0, &["x".repeat(100).as_str()])).unwrap();
@@ -342,7 +347,10 @@ fn flushed_records_survive_the_deletion_of_unsynced_segments() {
 #[test]
 fn retention_on_a_full_disk_is_tried_again() {
     let disk = MemDisk::with_dirs(&["/data"]);
-    let config = LogConfig { retention_bytes: 2500, retention_ms: -1, ..small() };
+    let config = small().with_topic(|topic| {
+        topic.retention_bytes = 2500;
+        topic.retention_ms = -1;
+    });
     let (mut log, _) = open(&disk, &config, unclean(Offset(0))).unwrap();
     for i in 0..40 {
         append(&mut log, &build(idempotent(7, 0, i), 0, &["x".repeat(100).as_str()])).unwrap();

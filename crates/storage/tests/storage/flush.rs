@@ -1,12 +1,12 @@
 //! When a log needs a flush, and what a flush or a graceful shutdown writes.
 
 use ottla_protocol::ids::{LeaderEpoch, Offset};
-use ottla_storage::{Log, LogConfig};
-use ottla_testkit::MemDisk;
+use ottla_storage::{Log, LogSettings};
+use ottla_testkit::{MemDisk, WithTopic, log_settings};
 
 use crate::common::*;
 
-fn flushed_log(config: &LogConfig) -> (MemDisk, Log) {
+fn flushed_log(config: &LogSettings) -> (MemDisk, Log) {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (mut log, _) = open(&disk, config, clean()).unwrap();
     append(&mut log, &batch(0, &["v"])).unwrap();
@@ -26,7 +26,10 @@ fn restarted_log() -> (MemDisk, Log) {
 fn a_flush_is_due_at_flush_messages_or_flush_ms() {
     for (records, now_ms, is_due) in [(0, 100, false), (2, 99, false), (3, 0, true), (1, 100, true)]
     {
-        let (_, mut log) = flushed_log(&LogConfig { flush_messages: 3, flush_ms: 100, ..small() });
+        let (_, mut log) = flushed_log(&small().with_topic(|topic| {
+            topic.flush_messages = 3;
+            topic.flush_ms = 100;
+        }));
         for _ in 0..records {
             append(&mut log, &batch(0, &["v"])).unwrap();
         }
@@ -60,7 +63,7 @@ fn a_graceful_shutdown_does_not_flush_a_log_that_was_only_read() {
 
 #[test]
 fn a_truncation_keeps_the_recent_batches_from_before_the_snapshot_of_a_flush() {
-    let (_, mut log) = flushed_log(&LogConfig { snapshot_bytes: 300, ..small() });
+    let (_, mut log) = flushed_log(&LogSettings { snapshot_bytes: 300, ..small() });
     let send = |log: &mut Log, sequence| append(log, &build(idempotent(7, 0, sequence), 0, &["v"]));
     for sequence in 0..8 {
         send(&mut log, sequence).unwrap();
@@ -80,7 +83,7 @@ fn a_truncation_keeps_the_recent_batches_from_before_the_snapshot_of_a_flush() {
 fn snapshots_of_many_producers_cost_a_fraction_of_the_appends_and_bound_recovery() {
     const PRODUCERS: i64 = 400;
     const SNAPSHOT_BYTES: u64 = PRODUCERS as u64 * 5 * 46;
-    let config = LogConfig { snapshot_bytes: 64, ..LogConfig::default() };
+    let config = LogSettings { snapshot_bytes: 64, ..log_settings() };
     for (value_bytes, batches_per_flush) in [(1, 100), (4000, 2)] {
         let (disk, mut log) = flushed_log(&config);
         let value = "x".repeat(value_bytes);

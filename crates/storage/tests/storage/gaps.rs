@@ -1,8 +1,8 @@
 //! Gaps in a log's offsets, and unused space in its files.
 
 use ottla_protocol::ids::Offset;
-use ottla_storage::{Disk, LogConfig};
-use ottla_testkit::{MemDisk, OpKind};
+use ottla_storage::{Disk, LogSettings};
+use ottla_testkit::{MemDisk, OpKind, WithTopic, log_settings};
 
 use crate::common::*;
 
@@ -16,7 +16,7 @@ fn disk_with(segments: &[&[i64]]) -> MemDisk {
     disk
 }
 
-fn recovered(disk: &MemDisk, config: &LogConfig, recovery_point: i64) -> Vec<i64> {
+fn recovered(disk: &MemDisk, config: &LogSettings, recovery_point: i64) -> Vec<i64> {
     let (log, _) = open(disk, config, unclean(Offset(recovery_point))).unwrap();
     read_all(&log, log.log_start_offset()).into_iter().map(|(offset, _)| offset).collect()
 }
@@ -62,8 +62,10 @@ fn recovery_detects_a_lost_segment_tail() {
         ("formerly compacted", 2, false, true),
         ("compacted", 2, true, true),
     ] {
-        let (disk, config) =
-            (MemDisk::with_dirs(&["/data"]), LogConfig { cleanup_compact, ..small() });
+        let (disk, config) = (
+            MemDisk::with_dirs(&["/data"]),
+            small().with_topic(|topic| topic.cleanup_policy.compact = cleanup_compact),
+        );
         let (mut log, _) = open(&disk, &config, clean()).unwrap();
         for n in 0..40 {
             log.append_as_follower(&placed(n * step, "v"), at(0)).unwrap();
@@ -82,7 +84,7 @@ fn recovery_detects_a_lost_segment_tail() {
 fn recovery_detects_that_a_compacted_log_has_lost_its_last_batches_and_their_index() {
     let disk = disk_with(&[&[0, 2]]);
     disk.put(segment_path(5), &[]);
-    let config = LogConfig { cleanup_compact: true, ..small() };
+    let config = small().with_topic(|topic| topic.cleanup_policy.compact = true);
     let (log, _) = open(&disk, &config, unclean(Offset(0))).unwrap();
     assert_eq!(log.log_end_offset(), Offset(3));
 }
@@ -90,7 +92,7 @@ fn recovery_detects_that_a_compacted_log_has_lost_its_last_batches_and_their_ind
 #[test]
 fn a_read_in_the_gap_after_a_segments_last_batch_does_not_scan_the_segment() {
     let disk = disk_with(&[&(0..20_000).collect::<Vec<_>>(), &[30_000]]);
-    let (log, _) = open(&disk, &LogConfig::default(), clean()).unwrap();
+    let (log, _) = open(&disk, &log_settings(), clean()).unwrap();
     let before = disk.count(OpKind::Read);
     let slice = log.read(Offset(25_000), 1, log.log_end_offset(), true).unwrap();
     assert_eq!(slice.base_offset, Offset(30_000));
@@ -100,7 +102,10 @@ fn a_read_in_the_gap_after_a_segments_last_batch_does_not_scan_the_segment() {
 
 #[test]
 fn preallocated_space_is_not_corruption_unless_batches_follow_it() {
-    let config = LogConfig { preallocate: true, segment_bytes: 3 << 20, ..small() };
+    let config = small().with_topic(|topic| {
+        topic.preallocate = true;
+        topic.segment_bytes = 3 << 20;
+    });
     let disk = MemDisk::with_dirs(&["/data"]);
     let (mut log, _) = open(&disk, &config, clean()).unwrap();
     append(&mut log, &batch(0, &["v"])).unwrap();

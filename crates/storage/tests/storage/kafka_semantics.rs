@@ -4,15 +4,15 @@
 use std::path::Path;
 
 use crate::common::*;
-use ottla_config::TopicSettings;
+use ottla_config::{CleanupPolicy, TopicSettings};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::records::{BatchOptions, BatchView, Compression, TimestampType, crc32c};
 use ottla_storage::{
-    AbortedTxn, AppendError, Appended, BatchRules, Disk, Log, LogConfig, ProduceRules,
-    StorageError, TxnEnd, TxnMarker, Unverified, VerificationGuard, validate, validate_batch,
+    AbortedTxn, AppendError, Appended, BatchRules, Disk, Log, LogSettings, StorageError, TxnEnd,
+    TxnMarker, Unverified, VerificationGuard, validate_batch,
 };
-use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind, WithTopic, batch_rules, log_settings};
 
 /// Builds a one-record batch, overwrites its header at position `at` with `bytes`, and recomputes
 /// the CRC.
@@ -44,9 +44,14 @@ fn invalid_batches_get_kafkas_error_codes() {
         bytes[17..21].copy_from_slice(&crc.to_be_bytes());
         bytes
     };
-    let rules = ProduceRules::default();
-    let (v6, tiny) =
-        (ProduceRules { version: 6, ..rules }, ProduceRules { max_message_bytes: 69, ..rules });
+    let rules = batch_rules();
+    let (v6, tiny) = (
+        BatchRules { version: 6, ..rules },
+        BatchRules {
+            topic: &TopicSettings { max_message_bytes: 69, ..TopicSettings::default() },
+            ..rules
+        },
+    );
     let codec = |id: u8| patched(21, &[0, id]);
     for (row, bytes, rules, want, log_start, message) in [
         (11, wrong_crc(), rules, ErrorCode::CorruptMessage, false, false),
@@ -71,7 +76,7 @@ fn invalid_batches_get_kafkas_error_codes() {
         (50, codec(5), rules, ErrorCode::InvalidRecord, true, false),
         (69, patched(43, &9_i64.to_be_bytes()), rules, ErrorCode::InvalidRecord, true, false),
     ] {
-        let error = validate(&bytes, &rules, at(0)).expect_err(&format!("row {row}"));
+        let error = validate_batch(&bytes, &rules, at(0)).expect_err(&format!("row {row}"));
         assert_eq!(error.code(), want, "row {row}: {error}");
         assert_eq!(error.reports_log_start(), log_start, "row {row}: {error}");
         assert_eq!(error.message().is_some(), message, "row {row}: {error}");
@@ -80,12 +85,13 @@ fn invalid_batches_get_kafkas_error_codes() {
 
 #[test]
 fn the_decompression_limit_applies_only_to_compressed_batches() {
-    let rules = ProduceRules { inflated_bytes_max: 1, ..ProduceRules::default() };
+    let rules = BatchRules { inflated_bytes_max: 1, ..batch_rules() };
     for compression in Compression::ALL {
         let options = BatchOptions { compression, ..BatchOptions::default() };
         let mut builder = ottla_protocol::records::BatchBuilder::new(options);
         builder.append(Timestamp(T0), None, Some(b"value")).unwrap();
-        let error = validate(&builder.build().unwrap(), &rules, at(0)).err().map(|e| e.code());
+        let error =
+            validate_batch(&builder.build().unwrap(), &rules, at(0)).err().map(|e| e.code());
         let want = (compression != Compression::None).then_some(ErrorCode::InvalidRecord);
         assert_eq!(error, want, "{compression:?}");
     }
@@ -93,9 +99,15 @@ fn the_decompression_limit_applies_only_to_compressed_batches() {
 
 #[test]
 fn record_errors_have_the_indexes_of_rejected_records() {
-    let rules = ProduceRules::default();
-    let strict =
-        ProduceRules { timestamp_before_max_ms: 1000, timestamp_after_max_ms: 1000, ..rules };
+    let rules = batch_rules();
+    let strict = BatchRules {
+        topic: &TopicSettings {
+            message_timestamp_before_max_ms: 1000,
+            message_timestamp_after_max_ms: 1000,
+            ..TopicSettings::default()
+        },
+        ..rules
+    };
     let hour = 3_600_000;
     for (row, millis, rules, want) in [
         (29, -hour, strict, Some(ErrorCode::InvalidTimestamp)),
@@ -105,7 +117,7 @@ fn record_errors_have_the_indexes_of_rejected_records() {
         (1, 0, strict, None),
     ] {
         let bytes = batch(millis, &["v"]);
-        let error = validate(&bytes, &rules, at(0)).err();
+        let error = validate_batch(&bytes, &rules, at(0)).err();
         assert_eq!(error.as_ref().map(|e| e.code()), want, "row {row}");
         if let Some(error) = error {
             assert!(error.message().is_some() && error.reports_log_start(), "row {row}");
@@ -117,8 +129,14 @@ fn record_errors_have_the_indexes_of_rejected_records() {
     for key in [Some(&b"a"[..]), None, Some(b"b")] {
         builder.append(Timestamp(T0), key, Some(b"v")).unwrap();
     }
-    let compact = ProduceRules { compact: true, ..rules };
-    let error = validate(&builder.build().unwrap(), &compact, at(0)).unwrap_err();
+    let compact = BatchRules {
+        topic: &TopicSettings {
+            cleanup_policy: CleanupPolicy { delete: true, compact: true },
+            ..TopicSettings::default()
+        },
+        ..rules
+    };
+    let error = validate_batch(&builder.build().unwrap(), &compact, at(0)).unwrap_err();
     assert_eq!(error.code(), ErrorCode::InvalidRecord, "row 43");
     assert_eq!(error.record_errors()[0].index, 1, "row 43");
     assert_eq!(error.record_errors().len(), 1, "row 43");
@@ -126,11 +144,17 @@ fn record_errors_have_the_indexes_of_rejected_records() {
 
 #[test]
 fn the_topic_decides_timestamps_and_codec() {
-    let rules = ProduceRules::default();
+    let rules = batch_rules();
     let whole =
         |v: &ottla_storage::ValidatedBatch<'_>| [&v.header_bytes()[..], v.payload()].concat();
-    let append_time = ProduceRules { timestamp_type: TimestampType::LogAppendTime, ..rules };
-    let gzip = ProduceRules { compression: Some(Compression::Gzip), ..rules };
+    let append_time = BatchRules {
+        topic: &TopicSettings {
+            message_timestamp_type: ottla_config::TimestampType::LogAppendTime,
+            ..TopicSettings::default()
+        },
+        ..rules
+    };
+    let gzip = BatchRules { compression: Some(Compression::Gzip), ..rules };
     let wrong_max = patched(35, &(T0 + 999).to_be_bytes());
     let appended = patched(21, &[0, 8]);
     for (row, bytes, rules, max, kind, compression) in [
@@ -147,7 +171,7 @@ fn the_topic_decides_timestamps_and_codec() {
             Compression::None,
         ),
     ] {
-        let valid = validate(bytes, &rules, at(77)).unwrap();
+        let valid = validate_batch(bytes, &rules, at(77)).unwrap();
         let bytes = whole(&valid);
         let view = BatchView::parse(&bytes).unwrap();
         view.verify_crc().unwrap_or_else(|e| panic!("row {row}: {e}"));
@@ -221,7 +245,7 @@ fn marker(pid: i64, committed: bool) -> TxnMarker {
 #[test]
 fn an_abort_marker_and_its_index_entry_are_atomic_on_a_full_disk() {
     let disk = MemDisk::with_dirs(&["/data"]);
-    let config = LogConfig { segment_bytes: 1 << 20, ..small() };
+    let config = small().with_topic(|topic| topic.segment_bytes = 1 << 20);
     let (mut log, _) = open(&disk, &config, clean()).unwrap();
     append(&mut log, &build(transactional(1, 0), 0, &["a"])).unwrap();
     flush(&mut log);
@@ -245,7 +269,7 @@ fn an_abort_marker_and_its_index_entry_are_atomic_on_a_full_disk() {
 #[test]
 fn a_replicated_abort_marker_and_its_index_entry_are_atomic_on_a_full_disk() {
     let disk = MemDisk::with_dirs(&["/data"]);
-    let config = LogConfig { segment_bytes: 1 << 20, ..small() };
+    let config = small().with_topic(|topic| topic.segment_bytes = 1 << 20);
     let (mut leader, _) = open(&disk, &config, clean()).unwrap();
     append(&mut leader, &build(transactional(1, 0), 0, &["a"])).unwrap();
     leader.append_marker(&marker(1, false), false, EPOCH, at(0)).unwrap();
@@ -267,7 +291,7 @@ fn a_replicated_abort_marker_and_its_index_entry_are_atomic_on_a_full_disk() {
 #[test]
 fn a_failed_abort_leaves_no_index_entry() {
     let disk = MemDisk::with_dirs(&["/data"]);
-    let config = LogConfig { segment_bytes: 1 << 20, ..small() };
+    let config = small().with_topic(|topic| topic.segment_bytes = 1 << 20);
     let (mut log, _) = open(&disk, &config, clean()).unwrap();
     append(&mut log, &build(transactional(1, 0), 0, &["a"])).unwrap();
     disk.fail(Fault::on(OpKind::Write).path("*.log").error(Errno::NoSpace).times(1));
@@ -283,7 +307,7 @@ fn a_failed_abort_leaves_no_index_entry() {
 fn an_interrupted_truncation_completes_before_the_next_append() {
     let fill = || {
         let disk = MemDisk::with_dirs(&["/data"]);
-        let config = LogConfig { segment_bytes: 200, ..small() };
+        let config = small().with_topic(|topic| topic.segment_bytes = 200);
         let (mut log, _) = open(&disk, &config, clean()).unwrap();
         for sequence in 0..9 {
             append(&mut log, &build(idempotent(1, 0, sequence), 0, &["v"])).unwrap();
@@ -390,7 +414,7 @@ const FIRST: Unverified = Unverified {
 
 fn verifying() -> (MemDisk, Log) {
     let disk = MemDisk::with_dirs(&["/data"]);
-    let config = LogConfig { verify_transactions: true, ..small() };
+    let config = LogSettings { verify_transactions: true, ..small() };
     let (log, _) = open(&disk, &config, clean()).unwrap();
     (disk, log)
 }
@@ -403,8 +427,14 @@ fn append_guarded(
 ) -> Result<Appended, ErrorCode> {
     let bytes =
         build(BatchOptions { transactional: true, ..idempotent(7, epoch, sequence) }, 0, &["v"]);
-    let rules = ProduceRules { timestamp_after_max_ms: i64::MAX, ..ProduceRules::default() };
-    let valid = validate(&bytes, &rules, at(0)).unwrap();
+    let rules = BatchRules {
+        topic: &TopicSettings {
+            message_timestamp_after_max_ms: i64::MAX,
+            ..TopicSettings::default()
+        },
+        ..batch_rules()
+    };
+    let valid = validate_batch(&bytes, &rules, at(0)).unwrap();
     log.append_as_leader(&valid, guard, EPOCH, at(0)).map_err(|error| error.code())
 }
 
@@ -556,7 +586,10 @@ fn markers_of_transaction_version_2_have_a_later_epoch() {
 #[test]
 fn a_fetch_lists_all_overlapping_aborted_transactions_and_few_others() {
     let disk = MemDisk::with_dirs(&["/data"]);
-    let config = LogConfig { index_interval_bytes: 100, segment_bytes: 1 << 20, ..small() };
+    let config = small().with_topic(|topic| {
+        topic.index_interval_bytes = 100;
+        topic.segment_bytes = 1 << 20;
+    });
     let (mut log, _) = open(&disk, &config, clean()).unwrap();
     let long = "x".repeat(100);
     for sequence in 0..400 {
@@ -580,7 +613,7 @@ fn a_fetch_lists_all_overlapping_aborted_transactions_and_few_others() {
 
 #[test]
 fn retention_respects_age_size_and_high_watermark() {
-    let fill = |config: &LogConfig| {
+    let fill = |config: &LogSettings| {
         let disk = MemDisk::with_dirs(&["/data"]);
         let (mut log, _) = open(&disk, config, clean()).unwrap();
         for i in 0..40 {
@@ -589,7 +622,7 @@ fn retention_respects_age_size_and_high_watermark() {
         (disk, log)
     };
     let end = Offset(40);
-    let by_age = LogConfig { retention_ms: 100, ..small() };
+    let by_age = small().with_topic(|topic| topic.retention_ms = 100);
     let (disk, mut log) = fill(&by_age);
     let bases: Vec<i64> = log.segment_bases().map(|base| base.0).collect();
     let work = log.enforce_retention(Offset(bases[1]), at(10_000)).unwrap();
@@ -605,12 +638,18 @@ fn retention_respects_age_size_and_high_watermark() {
     assert_eq!((log.log_start_offset(), log.log_end_offset()), (end, end), "all too old");
     assert_eq!(log.segment_count(), 1);
 
-    let by_size = LogConfig { retention_bytes: 2500, retention_ms: -1, ..small() };
+    let by_size = small().with_topic(|topic| {
+        topic.retention_bytes = 2500;
+        topic.retention_ms = -1;
+    });
     let (_, mut log) = fill(&by_size);
     log.enforce_retention(end, at(0)).unwrap();
     assert!((2500..2500 + 1200).contains(&log.size_bytes()), "{}", log.size_bytes());
 
-    let compact = LogConfig { cleanup_delete: false, cleanup_compact: true, ..by_age };
+    let compact = by_age.with_topic(|topic| {
+        topic.cleanup_policy.delete = false;
+        topic.cleanup_policy.compact = true;
+    });
     let (_, mut log) = fill(&compact);
     assert!(log.enforce_retention(end, at(10_000)).unwrap().is_none());
     assert!(log.increase_log_start_offset(Offset(bases[2] + 1)));
@@ -644,7 +683,7 @@ fn a_reader_sees_nothing_at_or_above_its_bound() {
 #[test]
 fn segment_files_match_kafkas_format() {
     let disk = MemDisk::with_dirs(&["/data"]);
-    let (mut log, _) = open(&disk, &LogConfig::default(), clean()).unwrap();
+    let (mut log, _) = open(&disk, &log_settings(), clean()).unwrap();
     let file = |name: &str| disk.get(format!("{DIR}/{name}"));
     assert_eq!(file("00000000000000000000.index").unwrap().len(), 10_485_760);
     assert_eq!(file("00000000000000000000.timeindex").unwrap().len(), 10_485_756);
@@ -711,8 +750,14 @@ fn an_invalid_timestamp_takes_precedence_over_another_records_missing_key() {
         for (timestamp, key) in records {
             builder.append(Timestamp(timestamp), key, None).unwrap();
         }
-        let rules = ProduceRules { compact: true, ..ProduceRules::default() };
-        let error = validate(&builder.build().unwrap(), &rules, at(0)).unwrap_err();
+        let rules = BatchRules {
+            topic: &TopicSettings {
+                cleanup_policy: CleanupPolicy { delete: true, compact: true },
+                ..TopicSettings::default()
+            },
+            ..batch_rules()
+        };
+        let error = validate_batch(&builder.build().unwrap(), &rules, at(0)).unwrap_err();
         let rejected: Vec<_> = error.record_errors().iter().map(|record| record.index).collect();
         assert_eq!((error.code(), &rejected[..]), (code, indexes));
     }
@@ -747,9 +792,10 @@ fn a_batch_that_races_with_a_fencing_abort_gets_a_recoverable_error() {
 fn compressing_a_batch_renumbers_its_offset_deltas() {
     // Byte 64 is the first record's offset delta, as a zigzag varint.
     let bytes = patched(64, &[10]);
-    let rules = ProduceRules { compression: Some(Compression::Gzip), ..ProduceRules::default() };
+    let rules = BatchRules { compression: Some(Compression::Gzip), ..batch_rules() };
     let (mut log, _) = open(&MemDisk::with_dirs(&["/data"]), &small(), clean()).unwrap();
-    log.append_as_leader(&validate(&bytes, &rules, at(0)).unwrap(), None, EPOCH, at(0)).unwrap();
+    log.append_as_leader(&validate_batch(&bytes, &rules, at(0)).unwrap(), None, EPOCH, at(0))
+        .unwrap();
     assert_eq!(read_all(&log, Offset(0)), [(0, "v".to_owned())]);
 }
 

@@ -8,9 +8,9 @@ use crate::common::*;
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use ottla_storage::{
-    AppendError, Disk, Log, LogConfig, LogDisk, OpenFiles, OpenMode, StorageError,
+    AppendError, Disk, Log, LogDisk, LogSettings, OpenFiles, OpenMode, StorageError,
 };
-use ottla_testkit::{Errno, Fault, MemDisk, OpKind, Rng};
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind, Rng, WithTopic, log_settings};
 
 #[test]
 fn appended_records_are_read_back_across_segments_and_reopening() {
@@ -223,7 +223,10 @@ fn a_truncation_that_meets_a_wrong_offset_takes_the_log_offline() {
 #[test]
 fn records_without_timestamps_expire_by_file_modification_time() {
     let disk = MemDisk::with_dirs(&["/data"]);
-    let config = LogConfig { cleanup_delete: true, retention_ms: 60_000, ..small() };
+    let config = small().with_topic(|topic| {
+        topic.cleanup_policy.delete = true;
+        topic.retention_ms = 60_000;
+    });
     let (mut log, _) = open(&disk, &config, clean()).unwrap();
     let mut undated = BatchBuilder::new(BatchOptions::default());
     undated.append(Timestamp::NONE, None, Some(b"v")).unwrap();
@@ -247,7 +250,7 @@ fn a_flush_reports_writeback_errors_of_an_evicted_file() {
     let open_files = OpenFiles::new(1);
     let open = |name: &str| {
         let disk = LogDisk::new(Arc::new(disk.clone()), Arc::clone(&open_files));
-        Log::open(disk, Path::new("/data").join(name), small(), clean()).unwrap().0
+        Log::with_settings(disk, Path::new("/data").join(name), small(), clean()).unwrap().0
     };
     let (mut log, mut other) = (open("t-0"), open("u-0"));
     append(&mut log, &batch(0, &["x"])).unwrap();
@@ -266,7 +269,7 @@ fn a_flush_of_many_segments_holds_few_descriptors_and_syncs_all() {
             disk.refuse_tree_syncs();
         }
         let one_file = LogDisk::new(Arc::new(disk.clone()), OpenFiles::new(1));
-        let (mut log, _) = Log::open(one_file, DIR.into(), small(), clean()).unwrap();
+        let (mut log, _) = Log::with_settings(one_file, DIR.into(), small(), clean()).unwrap();
         for offset in 0..200 {
             append(&mut log, &batch(offset, &["x"])).unwrap();
             log.roll(at(0)).unwrap();
@@ -364,7 +367,7 @@ fn the_tail_cache_matches_the_file_across_rolls_truncations_and_failed_writes() 
     for seed in 0..20 {
         let mut rng = Rng::new(seed);
         let disk = MemDisk::with_dirs(&["/data"]);
-        let config = LogConfig { segment_bytes: 200_000, ..LogConfig::default() };
+        let config = log_settings().with_topic(|topic| topic.segment_bytes = 200_000);
         let (mut log, _) = open(&disk, &config, clean()).unwrap();
         for step in 0..300 {
             let back = |log: &Log, by: u64| Offset((log.log_end_offset().0 - by as i64).max(0));
@@ -401,7 +404,7 @@ fn an_empty_follower_accepts_the_batch_that_contains_its_log_start_offset() {
 #[test]
 fn a_follower_accepts_a_batch_from_before_segment_bytes_was_lowered() {
     let (mut follower, _) = open(&MemDisk::with_dirs(&["/data"]), &small(), clean()).unwrap();
-    let value = "x".repeat(small().segment_bytes as usize);
+    let value = "x".repeat(small().topic.segment_bytes as usize);
     follower.append_as_follower(&batch(0, &[&value]), at(0)).unwrap();
     assert_eq!(follower.log_end_offset(), Offset(1));
 }
@@ -425,7 +428,8 @@ fn records_appended_after_a_failed_roll_survive_a_restart() {
 #[test]
 fn retention_frees_a_full_disk_when_every_segment_has_expired() {
     let disk = MemDisk::with_dirs(&["/data"]);
-    let (mut log, _) = open(&disk, &LogConfig { retention_ms: 1, ..small() }, clean()).unwrap();
+    let (mut log, _) =
+        open(&disk, &small().with_topic(|topic| topic.retention_ms = 1), clean()).unwrap();
     for _ in 0..3 {
         append(&mut log, &batch(0, &[&"x".repeat(700)])).unwrap();
     }
@@ -441,7 +445,7 @@ fn retention_frees_a_full_disk_when_every_segment_has_expired() {
 #[test]
 fn a_truncation_deletes_the_snapshot_of_a_flush_that_overlapped_a_roll() {
     let (disk, config) =
-        (MemDisk::with_dirs(&["/data"]), LogConfig { snapshot_bytes: 1, ..small() });
+        (MemDisk::with_dirs(&["/data"]), LogSettings { snapshot_bytes: 1, ..small() });
     let (mut log, _) = open(&disk, &config, clean()).unwrap();
     append(&mut log, &build(idempotent(7, 0, 0), 0, &["truncated"])).unwrap();
     let work = log.flush_work().unwrap();
@@ -450,7 +454,7 @@ fn a_truncation_deletes_the_snapshot_of_a_flush_that_overlapped_a_roll() {
     work.run().unwrap();
     log.flushed(work.covers, at(0));
     log.truncate_to(Offset(0)).unwrap();
-    log.update_config(small());
+    log.set_settings(small());
     append(&mut log, &batch(0, &["a", "b"])).unwrap();
     flush(&mut log);
     let (mut log, _) = open(&disk.crash_keep_all(), &small(), unclean(Offset(2))).unwrap();
@@ -462,7 +466,7 @@ fn a_truncation_deletes_the_snapshot_of_a_flush_that_overlapped_a_roll() {
 fn no_snapshot_of_an_unfinished_flush_survives_a_truncation() {
     for order in ["written first", "truncated first", "flushed again"] {
         let (disk, config) =
-            (MemDisk::with_dirs(&["/data"]), LogConfig { snapshot_bytes: 1, ..small() });
+            (MemDisk::with_dirs(&["/data"]), LogSettings { snapshot_bytes: 1, ..small() });
         let (mut log, _) = open(&disk, &config, clean()).unwrap();
         append(&mut log, &build(idempotent(7, 0, 0), 0, &["truncated"])).unwrap();
         // The log never learns the result, as when another log of a shared flush fails.
@@ -478,7 +482,7 @@ fn no_snapshot_of_an_unfinished_flush_survives_a_truncation() {
         if order == "truncated first" {
             work.run().unwrap();
         }
-        log.update_config(small());
+        log.set_settings(small());
         append(&mut log, &batch(0, &["a", "b"])).unwrap();
         flush(&mut log);
         let (mut log, _) = open(&disk.crash_keep_all(), &small(), unclean(Offset(2))).unwrap();
@@ -504,7 +508,7 @@ fn a_missing_leader_epoch_checkpoint_is_rebuilt_from_the_batches() {
 #[test]
 fn a_failed_flush_keeps_the_snapshot_file_of_a_roll_at_the_same_offset() {
     let disk = MemDisk::with_dirs(&["/data"]);
-    let (mut log, _) = open(&disk, &LogConfig { snapshot_bytes: 1, ..small() }, clean()).unwrap();
+    let (mut log, _) = open(&disk, &LogSettings { snapshot_bytes: 1, ..small() }, clean()).unwrap();
     append(&mut log, &batch(0, &["a"])).unwrap();
     let work = log.flush_work().unwrap();
     log.roll(at(0)).unwrap();

@@ -1,8 +1,8 @@
 //! Tests which parts of its segments a log reads at startup.
 
 use ottla_protocol::ids::{Offset, Timestamp};
-use ottla_storage::{LogConfig, OpenLog};
-use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
+use ottla_storage::OpenLog;
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind, log_settings};
 
 use crate::common::*;
 
@@ -25,7 +25,7 @@ fn loading_a_log_does_not_read_its_flushed_inactive_segments() {
 
 #[test]
 fn the_largest_timestamp_includes_batches_after_the_last_time_index_entry() {
-    let (disk, config) = (MemDisk::with_dirs(&["/data"]), LogConfig::default());
+    let (disk, config) = (MemDisk::with_dirs(&["/data"]), log_settings());
     let (mut log, _) = open(&disk, &config, clean()).unwrap();
     append(&mut log, &batch(10, &["v"])).unwrap();
     log.close(at(0)).unwrap();
@@ -84,7 +84,7 @@ fn a_corrupt_record_in_a_flushed_segment_does_not_truncate_the_log() {
 #[test]
 fn a_segment_that_was_shortened_after_a_clean_shutdown_is_reindexed() {
     for kept in 0..2 {
-        let (disk, config) = (MemDisk::with_dirs(&["/data"]), LogConfig::default());
+        let (disk, config) = (MemDisk::with_dirs(&["/data"]), log_settings());
         let (mut log, _) = open(&disk, &config, clean()).unwrap();
         for millis in [10, 20, 30] {
             append(&mut log, &batch(millis, &["v"])).unwrap();

@@ -3,8 +3,8 @@
 
 use crate::common::*;
 use ottla_protocol::ids::Offset;
-use ottla_storage::{Log, LogConfig};
-use ottla_testkit::MemDisk;
+use ottla_storage::{Log, LogSettings};
+use ottla_testkit::{MemDisk, WithTopic};
 use proptest::prelude::*;
 
 #[derive(Debug, Clone)]
@@ -73,7 +73,7 @@ impl Model {
 
 fn run(steps: &[Step]) {
     let disk = MemDisk::with_dirs(&["/data"]);
-    let mut config = LogConfig { retention_ms: -1, ..small() };
+    let mut config = small().with_topic(|topic| topic.retention_ms = -1);
     let (mut log, _) = open(&disk, &config, clean()).unwrap();
     let mut model = Model::default();
     for step in steps {
@@ -82,8 +82,8 @@ fn run(steps: &[Step]) {
                 let values = model.append(*records, *size);
                 let values: Vec<&str> = values.iter().map(String::as_str).collect();
                 if values.iter().map(|v| v.len() + 20).sum::<usize>() > 1100 {
-                    config.segment_bytes = 4000;
-                    log.update_config(config.clone());
+                    config = config.with_topic(|topic| topic.segment_bytes = 4000);
+                    log.set_settings(config.clone());
                 }
                 append(&mut log, &batch(model.end, &values)).unwrap();
             }
@@ -104,7 +104,7 @@ fn run(steps: &[Step]) {
                 model.start = start;
             }
             Step::Retain { bytes } => {
-                log.update_config(LogConfig { retention_bytes: *bytes, ..config.clone() });
+                log.set_settings(config.with_topic(|topic| topic.retention_bytes = *bytes));
                 if let Some(retired) = log.enforce_retention(log.log_end_offset(), at(0)).unwrap() {
                     // Sometimes skip the renames, which the log must then run itself.
                     if bytes % 2 == 0 {
@@ -112,7 +112,7 @@ fn run(steps: &[Step]) {
                         retired.files.run().unwrap();
                     }
                 }
-                log.update_config(config.clone());
+                log.set_settings(config.clone());
                 assert!(log.log_start_offset().0 >= model.start);
                 model.start = log.log_start_offset().0;
             }
@@ -124,7 +124,7 @@ fn run(steps: &[Step]) {
     }
 }
 
-fn reopen(disk: &MemDisk, mut log: Log, config: &LogConfig, clean: bool) -> Log {
+fn reopen(disk: &MemDisk, mut log: Log, config: &LogSettings, clean: bool) -> Log {
     let mut options = unclean(log.flushed_offset());
     options.clean = clean;
     options.log_start_offset = log.log_start_offset();

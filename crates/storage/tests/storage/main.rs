@@ -16,7 +16,6 @@ mod compact_model;
 mod compact_rules;
 mod compact_split;
 mod compact_swap;
-mod compat;
 mod consumer_reads;
 mod crash;
 mod crash_recovery;

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ottla_config::TopicSettings;
 use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::records::{
     BatchHeader, BatchOptions, CRC_START, Compression, EndTxnMarker, WalkLimits, batches,
@@ -10,9 +9,9 @@ use ottla_protocol::records::{
 };
 use ottla_storage::inspect::LogSummary;
 use ottla_storage::{
-    AppendError, CleanRules, InvalidBatch, Log, LogConfig, MirrorBatches, ScrubStart,
+    AppendError, CleanRules, InvalidBatch, Log, LogSettings, MirrorBatches, ScrubStart,
 };
-use ottla_testkit::{Errno, Fault, MemDisk, OpKind, Rng};
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind, Rng, WithTopic, log_settings};
 
 use crate::common::*;
 use crate::compaction;
@@ -23,10 +22,9 @@ fn disk() -> MemDisk {
     MemDisk::with_dirs(&["/data"])
 }
 
-fn open_mirror(disk: &MemDisk, config: &LogConfig) -> Log {
-    let topic = TopicSettings { ottla_mirror_state: Some("active".into()), ..<_>::default() };
-    let (disk, settings) = (Arc::new(disk.clone()), config.to_settings(&topic));
-    Log::with_settings(disk, DIR.into(), settings, unclean(Offset(0))).unwrap().0
+fn open_mirror(disk: &MemDisk, config: &LogSettings) -> Log {
+    let settings = config.with_topic(|topic| topic.ottla_mirror_state = Some("active".into()));
+    Log::with_settings(Arc::new(disk.clone()), DIR.into(), settings, unclean(Offset(0))).unwrap().0
 }
 
 fn options(offset: i64) -> BatchOptions {
@@ -94,7 +92,10 @@ fn segments_roll_as_for_single_batches() {
     for seed in 0..60 {
         let rng = &mut Rng::new(seed);
         let segment_index_bytes = *rng.pick(&[36, 1024]);
-        let config = LogConfig { segment_ms: 50, segment_index_bytes, ..small() };
+        let config = LogSettings {
+            roll_ms: 50,
+            ..small().with_topic(|topic| topic.segment_index_bytes = segment_index_bytes)
+        };
         let (history, disks) = (history(rng), [disk(), disk()]);
         let [mut leader, mut follower] = disks.each_ref().map(|disk| open_mirror(disk, &config));
         mirror(&mut leader, &history).unwrap();
@@ -108,7 +109,7 @@ fn segments_roll_as_for_single_batches() {
 #[test]
 fn many_batches_take_few_writes_and_empty_ones_no_reads() {
     let disk = disk();
-    let mut log = open_mirror(&disk, &LogConfig::default());
+    let mut log = open_mirror(&disk, &log_settings());
     (0..100).for_each(|offset| mirror(&mut log, &[empty(offset)]).unwrap());
     assert!(disk.count(OpKind::Read) < 10);
     let before = disk.count(OpKind::Write);
@@ -120,7 +121,7 @@ fn many_batches_take_few_writes_and_empty_ones_no_reads() {
 fn a_kill_loses_nothing_and_a_power_failure_leaves_no_hole() {
     for seed in 0..150 {
         let rng = &mut Rng::new(seed);
-        let config = LogConfig { cleanup_compact: rng.chance(1, 2), ..small() };
+        let config = small().with_topic(|topic| topic.cleanup_policy.compact = rng.chance(1, 2));
         let (history, disk) = (history(rng), disk());
         mirror(&mut open_mirror(&disk, &config), &history).unwrap();
         let killed = disk.crash_keep_all();
@@ -177,7 +178,7 @@ fn no_check_takes_a_wide_gap_for_corruption() {
 
 #[test]
 fn a_compacted_log_is_searched_cleaned_and_deleted_around_a_raised_log_start() {
-    let (disk, config) = (disk(), LogConfig { cleanup_compact: true, ..small() });
+    let (disk, config) = (disk(), small().with_topic(|topic| topic.cleanup_policy.compact = true));
     let mut log = open_mirror(&disk, &config);
     mirror(&mut log, &[empty(0), empty(FAR - 1)]).unwrap();
     assert_eq!(log.reader().max_timestamp().unwrap(), None);
@@ -218,7 +219,11 @@ fn a_marker_expires_unless_its_timestamp_keeps_records_from_retention() {
         ("within the retention", true, 1000, &[1]),
         ("beyond the retention", true, 10, &[]),
     ] {
-        let config = LogConfig { cleanup_compact: true, cleanup_delete, retention_ms, ..small() };
+        let config = small().with_topic(|topic| {
+            topic.cleanup_policy.compact = true;
+            topic.cleanup_policy.delete = cleanup_delete;
+            topic.retention_ms = retention_ms;
+        });
         let disk = disk();
         let mut log = open_mirror(&disk, &config);
         mirror(&mut log, &[data(0), marker(1, 0), marker(2, 0), marker(3, 0)]).unwrap();

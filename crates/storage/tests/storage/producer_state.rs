@@ -2,13 +2,13 @@
 
 use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::BatchOptions;
-use ottla_storage::{Log, LogConfig, OpenLog};
+use ottla_storage::{Log, LogSettings, OpenLog};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 use crate::common::*;
 use crate::compaction::append_at;
 
-fn new_log(config: &LogConfig) -> (MemDisk, Log) {
+fn new_log(config: &LogSettings) -> (MemDisk, Log) {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (log, _) = open(&disk, config, clean()).unwrap();
     (disk, log)
@@ -33,7 +33,7 @@ fn replicated(sequence: i32) -> Vec<u8> {
 
 #[test]
 fn the_last_five_batches_are_duplicates_after_any_snapshot_is_loaded() {
-    let config = LogConfig { snapshot_bytes: 1, ..small() };
+    let config = LogSettings { snapshot_bytes: 1, ..small() };
     for snapshot in ["flush", "roll", "shutdown"] {
         for reload in ["crash", "truncation"] {
             let (disk, mut log) = new_log(&config);
@@ -212,7 +212,7 @@ fn after_a_restart_a_producer_expires_by_the_modification_time_of_its_segment() 
 
 #[test]
 fn the_limit_evicts_the_producer_that_wrote_first_whatever_the_timestamps() {
-    let (_, mut log) = new_log(&ottla_storage::LogConfig { producers_max: 2, ..small() });
+    let (_, mut log) = new_log(&LogSettings { producers_max: 2, ..small() });
     for (producer, timestamp) in [(9, 3000), (8, 2000), (7, 1000)] {
         write_at(&mut log, producer, timestamp, 0);
     }

@@ -2,18 +2,19 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use ottla_config::TopicSettings;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Offset;
 use ottla_protocol::records::{BatchOptions, Compression};
 use ottla_storage::{
-    CleanProgress, CleanRules, Disk, Log, LogConfig, OpenMode, ProduceRules, validate,
+    BatchRules, CleanProgress, CleanRules, Disk, Log, LogSettings, OpenMode, validate_batch,
 };
-use ottla_testkit::MemDisk;
+use ottla_testkit::{MemDisk, WithTopic, batch_rules};
 
 use crate::common::*;
 use crate::compaction::{finish, small_compacted, start};
 
-fn compacted(config: &LogConfig, offsets: &[i64], value: &str) -> (Log, CleanProgress) {
+fn compacted(config: &LogSettings, offsets: &[i64], value: &str) -> (Log, CleanProgress) {
     let (mut log, _) = open(&MemDisk::with_dirs(&["/data"]), config, clean()).unwrap();
     for offset in offsets {
         log.append_as_follower(&placed(*offset, value), at(0)).unwrap();
@@ -27,7 +28,7 @@ fn compacted(config: &LogConfig, offsets: &[i64], value: &str) -> (Log, CleanPro
 
 #[test]
 fn an_index_too_small_for_one_entry_does_not_roll_an_empty_segment() {
-    let config = LogConfig { segment_index_bytes: 4, ..small() };
+    let config = small().with_topic(|topic| topic.segment_index_bytes = 4);
     let (mut log, _) = open(&MemDisk::with_dirs(&["/data"]), &config, clean()).unwrap();
     let rolled = ["a", "b"].map(|value| append(&mut log, &batch(0, &[value])).unwrap().rolled);
     assert_eq!((rolled, read_all(&log, Offset(0)).len()), ([false, true], 2));
@@ -44,7 +45,7 @@ fn compaction_passes_an_offset_gap_but_does_not_merge_beyond_the_range_of_an_ind
 
 #[test]
 fn batches_above_the_read_buffer_and_the_current_size_limits_are_compacted() {
-    let config = LogConfig { max_message_bytes: 100, ..small_compacted() };
+    let config = small_compacted().with_topic(|topic| topic.max_message_bytes = 100);
     let (log, _) = compacted(&config, &[0, 1], &"v".repeat(300_000));
     assert_eq!(read_all(&log, Offset(0)).iter().map(|(at, _)| *at).collect::<Vec<_>>(), [1]);
 }
@@ -97,16 +98,22 @@ fn the_size_limit_applies_again_after_recompression() {
     let options = BatchOptions { compression: Compression::Gzip, ..BatchOptions::default() };
     let bytes = build(options, 0, &[&"v".repeat(5000)]);
     let errors = [None, Some(Compression::None)].map(|compression| {
-        let rules =
-            ProduceRules { max_message_bytes: 1000, compression, ..ProduceRules::default() };
-        validate(&bytes, &rules, at(0)).err().map(|error| error.code())
+        let rules = BatchRules {
+            topic: &TopicSettings { max_message_bytes: 1000, ..TopicSettings::default() },
+            compression,
+            ..batch_rules()
+        };
+        validate_batch(&bytes, &rules, at(0)).err().map(|error| error.code())
     });
     assert_eq!(errors, [None, Some(ErrorCode::MessageTooLarge)]);
 }
 
 #[test]
 fn retention_spares_a_running_read_and_an_empty_active_segment() {
-    let config = LogConfig { retention_ms: 1, retention_bytes: 0, ..small() };
+    let config = small().with_topic(|topic| {
+        topic.retention_ms = 1;
+        topic.retention_bytes = 0;
+    });
     let (mut log, _) = open(&MemDisk::with_dirs(&["/data"]), &config, clean()).unwrap();
     let records = placed(0, &"v".repeat(300_000));
     log.append_as_follower(&records, at(0)).unwrap();

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use ottla_protocol::ids::Offset;
 use ottla_protocol::records::entries;
-use ottla_storage::{Disk, Log, LogConfig, LogSlice, OpenMode};
-use ottla_testkit::{MemDisk, OpKind, Rng};
+use ottla_storage::{Disk, Log, LogSlice, OpenMode};
+use ottla_testkit::{MemDisk, OpKind, Rng, WithTopic, log_settings};
 
 use crate::common::*;
 
@@ -16,8 +16,10 @@ const BATCH_BYTES: u32 = 70;
 /// Returns a log with an index entry for each batch but the first.
 fn even_log(batches: usize) -> (MemDisk, Log) {
     let disk = MemDisk::with_dirs(&["/data"]);
-    let config =
-        LogConfig { index_interval_bytes: 1, segment_index_bytes: 1 << 16, ..LogConfig::default() };
+    let config = log_settings().with_topic(|topic| {
+        topic.index_interval_bytes = 1;
+        topic.segment_index_bytes = 1 << 16;
+    });
     let (mut log, _) = open(&disk, &config, clean()).unwrap();
     for _ in 0..batches {
         append(&mut log, &batch(0, &["v"])).unwrap();
@@ -38,7 +40,10 @@ fn overwrite(disk: &MemDisk, path: &str, position: u32, bytes: &[u8]) {
 fn trimming_removes_only_the_incomplete_batch_across_rolls_and_truncations() {
     for index_interval_bytes in [1, 500, 1 << 20] {
         let mut rng = Rng::new(index_interval_bytes.into());
-        let config = LogConfig { segment_bytes: 10_000, index_interval_bytes, ..small() };
+        let config = small().with_topic(|topic| {
+            topic.segment_bytes = 10_000;
+            topic.index_interval_bytes = index_interval_bytes;
+        });
         let (mut log, _) = open(&MemDisk::with_dirs(&["/data"]), &config, clean()).unwrap();
         for step in 0..400 {
             let back = |log: &Log, by: u64| Offset((log.log_end_offset().0 - by as i64).max(0));

@@ -85,9 +85,7 @@ fn a_partition_that_joins_a_fetcher_during_its_checks_is_not_acknowledged_before
     let (manager, mut joining) = (Arc::clone(&follower.manager), Some(follower.partition(1)));
     Interleaving::before_locking(&flushed, move || {
         let Some(partition) = joining.take() else { return };
-        let log = LogConfig { flush_messages: 1, ..partition.log_config() };
-        let topic = TopicConfig { flush_messages: 1, ..(*partition.topic_config()).clone() };
-        partition.configure(log, Arc::new(topic));
+        crate::configure(&partition, |topic| topic.flush_messages = 1);
         manager.on_config_changed();
     });
     follower.manager.on_flushed(&flushed);

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ottla_config::TopicConfig;
 use ottla_locks::Mutex;
 use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::ids::{LeaderEpoch, Offset};
@@ -23,7 +22,7 @@ use ottla_protocol::records::crc32c;
 use ottla_protocol::{ApiKeys, ErrorCode, Records, Uuid};
 use ottla_replication::partition::{Isolation, PartitionError, Read};
 use ottla_replication::{PartitionKey, RemoteBoundary, RemoteLogs};
-use ottla_storage::{EpochCache, LocalRetention, RemoteState};
+use ottla_storage::{EpochCache, RemoteState};
 use ottla_testkit::{Errno, Fault, OpKind};
 
 use super::Follower;
@@ -83,12 +82,10 @@ impl Tiered {
         follower.manager = Arc::new(manager.with_remote_logs(Some(remote.clone())));
         let leader = image(topic("orders", &[2, LOCAL], LEADER_EPOCH));
         follower.deps.publish(leader, &follower.partition(0));
-        let own = [("remote.storage.enable".to_owned(), "true".to_owned())].into();
-        let (config, _) = TopicConfig::defaults(&follower.deps.cache.config()).with(&own);
-        follower.configure(0, |log, topic| {
-            log.local_retention =
-                Some(LocalRetention { ms: -1, bytes: 1, is_copy_disabled: false });
-            topic.clone_from(&config);
+        follower.configure(0, |topic| {
+            topic.remote_storage_enable = true;
+            topic.local_retention_ms = -1;
+            topic.local_retention_bytes = 1;
         });
         follower.start();
         Self {

@@ -12,14 +12,15 @@ pub(crate) use ottla_testkit::raw;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ottla_config::TopicSettings;
 use ottla_protocol::ids::{
     LeaderEpoch, Monotonic, Now, Offset, ProducerEpoch, ProducerId, Timestamp,
 };
 use ottla_protocol::records::{BatchBuilder, BatchOptions, Compression, batches, records};
 use ottla_storage::{
-    Appended, Log, LogConfig, OpenLog, ProduceRules, RecoveryReport, StorageError, validate,
+    Appended, BatchRules, Log, LogSettings, OpenLog, RecoveryReport, StorageError, validate_batch,
 };
-use ottla_testkit::MemDisk;
+use ottla_testkit::{MemDisk, WithTopic, batch_rules, log_settings};
 
 pub(crate) const DIR: &str = "/data/t-0";
 pub(crate) const T0: i64 = 1_700_000_000_000;
@@ -30,13 +31,12 @@ pub(crate) fn at(millis: i64) -> Now {
     Now { monotonic: Monotonic(micros), wall: Timestamp(T0 + millis) }
 }
 
-pub(crate) fn small() -> LogConfig {
-    LogConfig {
-        segment_bytes: 1200,
-        index_interval_bytes: 150,
-        segment_index_bytes: 1024,
-        ..LogConfig::default()
-    }
+pub(crate) fn small() -> LogSettings {
+    log_settings().with_topic(|topic| {
+        topic.segment_bytes = 1200;
+        topic.index_interval_bytes = 150;
+        topic.segment_index_bytes = 1024;
+    })
 }
 
 pub(crate) fn unclean(recovery_point: Offset) -> OpenLog {
@@ -49,11 +49,11 @@ pub(crate) fn clean() -> OpenLog {
 
 pub(crate) fn open(
     disk: &MemDisk,
-    config: &LogConfig,
+    config: &LogSettings,
     options: OpenLog,
 ) -> Result<(Log, RecoveryReport), StorageError> {
     let (mut log, report) =
-        Log::open(Arc::new(disk.clone()), PathBuf::from(DIR), config.clone(), options)?;
+        Log::with_settings(Arc::new(disk.clone()), PathBuf::from(DIR), config.clone(), options)?;
     if report.must_sync {
         log.sync(at(0))?;
     }
@@ -84,8 +84,14 @@ pub(crate) fn idempotent(pid: i64, epoch: i16, sequence: i32) -> BatchOptions {
 }
 
 pub(crate) fn append(log: &mut Log, bytes: &[u8]) -> Result<Appended, ottla_storage::AppendError> {
-    let rules = ProduceRules { timestamp_after_max_ms: i64::MAX, ..ProduceRules::default() };
-    let valid = validate(bytes, &rules, at(0)).expect("a valid batch");
+    let rules = BatchRules {
+        topic: &TopicSettings {
+            message_timestamp_after_max_ms: i64::MAX,
+            ..TopicSettings::default()
+        },
+        ..batch_rules()
+    };
+    let valid = validate_batch(bytes, &rules, at(0)).expect("a valid batch");
     log.append_as_leader(&valid, None, EPOCH, at(0))
 }
 

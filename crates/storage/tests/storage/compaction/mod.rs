@@ -11,21 +11,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
+use ottla_config::{CleanupPolicy, TopicSettings};
 use ottla_protocol::ids::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::records::{
     BatchBuilder, BatchOptions, Compression, ControlType, WalkLimits, batches, records,
 };
 use ottla_storage::{
-    CleanProgress, CleanRules, CleanWork, Cleaning, Installing, Log, LogConfig, NamesWork,
-    ProduceRules, StorageError, TxnEnd, TxnMarker, validate,
+    BatchRules, CleanProgress, CleanRules, CleanWork, Cleaning, Installing, Log, LogSettings,
+    NamesWork, StorageError, TxnEnd, TxnMarker, validate_batch,
 };
+use ottla_testkit::{WithTopic, batch_rules};
 
 use crate::common::*;
 
 pub(crate) const HOUR: i64 = 3_600_000;
 
-pub(crate) fn small_compacted() -> LogConfig {
-    LogConfig { cleanup_delete: false, cleanup_compact: true, ..small() }
+pub(crate) fn small_compacted() -> LogSettings {
+    small().with_topic(|topic| {
+        topic.cleanup_policy.delete = false;
+        topic.cleanup_policy.compact = true;
+    })
 }
 
 /// A record as a consumer reads it.
@@ -264,9 +269,15 @@ pub(crate) fn finish(log: &mut Log, mut work: CleanWork, now: i64) -> CleanProgr
 }
 
 pub(crate) fn append_at(log: &mut Log, bytes: &[u8], now: i64) {
-    let rules =
-        ProduceRules { compact: true, timestamp_after_max_ms: i64::MAX, ..ProduceRules::default() };
-    let valid = validate(bytes, &rules, at(now)).expect("a valid batch");
+    let rules = BatchRules {
+        topic: &TopicSettings {
+            cleanup_policy: CleanupPolicy { delete: true, compact: true },
+            message_timestamp_after_max_ms: i64::MAX,
+            ..TopicSettings::default()
+        },
+        ..batch_rules()
+    };
+    let valid = validate_batch(bytes, &rules, at(now)).expect("a valid batch");
     log.append_as_leader(&valid, None, EPOCH, at(now)).unwrap();
     log.on_high_watermark(log.log_end_offset());
 }

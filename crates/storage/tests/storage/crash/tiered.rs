@@ -7,10 +7,10 @@ use bytes::Bytes;
 use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::records::BatchOptions;
 use ottla_storage::{
-    Disk, EpochCache, LocalRetention, Log, LogConfig, OpenLog, OpenMode, ReadError, RemoteState,
+    Disk, EpochCache, LocalRetention, Log, LogSettings, OpenLog, OpenMode, ReadError, RemoteState,
     RetentionWait, StorageError, TxnEnd, TxnMarker, inspect,
 };
-use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind, WithTopic};
 
 use crate::common::{
     DIR, EPOCH, T0, append, at, batch, build, clean, flush, idempotent, open, read_all,
@@ -23,13 +23,13 @@ const LOCAL: LocalRetention = LocalRetention { ms: 1000, bytes: -1, is_copy_disa
 /// A time at which every record is past its local retention.
 const LATE_MS: i64 = 5000;
 
-fn tiered() -> LogConfig {
-    LogConfig { local_retention: Some(LOCAL), ..small() }
+fn tiered() -> LogSettings {
+    LogSettings { local_retention: Some(LOCAL), ..small() }
 }
 
 /// An unflushed log of several segments. Producer 8 has an open transaction at offset 0, and producer 7 wrote
 /// offset 1.
-fn filled(config: &LogConfig) -> (MemDisk, Log) {
+fn filled(config: &LogSettings) -> (MemDisk, Log) {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (mut log, _) = open(&disk, config, clean()).unwrap();
     let transactional = BatchOptions { transactional: true, ..idempotent(8, 0, 0) };
@@ -141,7 +141,7 @@ fn local_retention_deletes_only_copied_and_flushed_segments() {
 
 #[test]
 fn an_idle_log_is_rolled_and_becomes_entirely_remote() {
-    let config = LogConfig { cleanup_delete: false, ..tiered() };
+    let config = tiered().with_topic(|topic| topic.cleanup_policy.delete = false);
     let (disk, mut log) = filled(&config);
     retain(&mut log).unwrap();
     assert_eq!(starts(&log), (Offset(0), Offset(0)), "the highest remote offset is unknown");
@@ -247,7 +247,10 @@ fn with_copying_disabled_total_retention_applies() {
     let (_, mut log) = partly_remote();
     let local_start = log.local_log_start_offset();
     let local_retention = Some(LocalRetention { is_copy_disabled: true, ..LOCAL });
-    log.update_config(LogConfig { local_retention, retention_ms: 1000, ..small() });
+    log.set_settings(LogSettings {
+        local_retention,
+        ..small().with_topic(|topic| topic.retention_ms = 1000)
+    });
     retain(&mut log).unwrap();
     assert_eq!(starts(&log), (Offset(0), local_start), "older records are still remote");
     log.increase_log_start_offset(local_start);
@@ -259,7 +262,7 @@ fn with_copying_disabled_total_retention_applies() {
 fn disabling_tiering_raises_the_log_start_to_the_local_start() {
     let (_, mut log) = partly_remote();
     let local_start = log.local_log_start_offset();
-    log.update_config(small());
+    log.set_settings(small());
     assert_eq!((starts(&log), log.highest_remote_offset()), ((local_start, local_start), None));
     assert_eq!(lineage(&log), [(EPOCH.0, local_start.0)]);
 }
@@ -473,7 +476,10 @@ fn a_lost_or_outdated_epoch_checkpoint_keeps_the_log_start_and_the_local_epochs(
 #[test]
 fn only_the_total_retention_expires_uncopied_segments() {
     let retained_start = |log: &mut Log, retention_ms, retention_bytes| {
-        log.update_config(LogConfig { retention_ms, retention_bytes, ..tiered() });
+        log.set_settings(tiered().with_topic(|topic| {
+            topic.retention_ms = retention_ms;
+            topic.retention_bytes = retention_bytes;
+        }));
         log.retained_start(END, at(LATE_MS)).unwrap()
     };
     let ((_, mut local), (_, mut remote)) = (filled(&tiered()), partly_remote());
@@ -557,7 +563,7 @@ fn a_remembered_start_survives_a_restart_but_not_a_deletion_of_records() {
 #[test]
 fn deleting_all_records_frees_the_active_segment_and_keeps_the_producers_through_a_crash() {
     let local_retention = Some(LocalRetention { ms: -1, ..LOCAL });
-    for config in [small(), LogConfig { local_retention, ..small() }] {
+    for config in [small(), LogSettings { local_retention, ..small() }] {
         let prepare = || {
             let (disk, mut log) = filled(&config);
             flush(&mut log);
@@ -592,7 +598,10 @@ fn local_retention_dates_a_segment_with_future_timestamps_by_its_file() {
         (None, 0, false),
     ] {
         let disk = MemDisk::with_dirs(&["/data"]);
-        let config = LogConfig { local_retention, retention_ms: LOCAL.ms, ..small() };
+        let config = LogSettings {
+            local_retention,
+            ..small().with_topic(|topic| topic.retention_ms = LOCAL.ms)
+        };
         let (mut log, _) = open(&disk, &config, clean()).unwrap();
         append(&mut log, &batch(1000 * LATE_MS, &["future"])).unwrap();
         log.roll(at(0)).unwrap();

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_config::TopicSettings;
 use ottla_protocol::ids::{
     LeaderEpoch, Monotonic, Now, Offset, PartitionIndex, ProducerEpoch, ProducerId, Timestamp,
 };
@@ -11,10 +12,10 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions, BatchView, EndTxnMarke
 use ottla_storage::checkpoint::{self, LOG_START, RECOVERY_POINT};
 use ottla_storage::dirs::CleanShutdown;
 use ottla_storage::{
-    AppendError, DeleteWork, FlushWork, Flushed, Log, LogConfig, OpenLog, ProduceRules,
-    SharedFlush, StorageError, TxnEnd, TxnMarker, validate,
+    AppendError, BatchRules, DeleteWork, FlushWork, Flushed, Log, LogSettings, OpenLog,
+    SharedFlush, StorageError, TxnEnd, TxnMarker, validate_batch,
 };
-use ottla_testkit::{MemDisk, Rng};
+use ottla_testkit::{MemDisk, Rng, WithTopic, batch_rules, log_settings};
 
 use crate::crash_recovery::model::Model;
 
@@ -28,7 +29,7 @@ pub(crate) struct Workload {
     pub(crate) disk: MemDisk,
     pub(crate) model: Model,
     log: Option<Log>,
-    config: LogConfig,
+    config: LogSettings,
     rng: Rng,
     clock: i64,
     epoch: i32,
@@ -81,22 +82,23 @@ impl<E: std::error::Error> From<E> for Stop {
 }
 
 /// Settings drawn from the seed.
-pub(crate) fn config(rng: &mut Rng) -> LogConfig {
-    LogConfig {
-        segment_bytes: *rng.pick(&[700, 1500, 4000]),
-        index_interval_bytes: *rng.pick(&[100, 300]),
-        segment_index_bytes: *rng.pick(&[120, 1024]),
-        retention_bytes: *rng.pick(&[-1, -1, 2500]),
-        retention_ms: -1,
-        flush_messages: *rng.pick(&[1, i64::MAX]),
-        file_delete_delay_ms: 0,
+pub(crate) fn config(rng: &mut Rng) -> LogSettings {
+    LogSettings {
         snapshot_bytes: *rng.pick(&[0, 400, 1 << 20]),
-        ..LogConfig::default()
+        ..log_settings().with_topic(|topic| {
+            topic.segment_bytes = *rng.pick(&[700, 1500, 4000]);
+            topic.index_interval_bytes = *rng.pick(&[100, 300]);
+            topic.segment_index_bytes = *rng.pick(&[120, 1024]);
+            topic.retention_bytes = *rng.pick(&[-1, -1, 2500]);
+            topic.retention_ms = -1;
+            topic.flush_messages = *rng.pick(&[1, i64::MAX]);
+            topic.file_delete_delay_ms = 0;
+        })
     }
 }
 
 /// Opens the log as a broker does, using the checkpoints and the clean shutdown file.
-pub(crate) fn open(disk: &MemDisk, config: &LogConfig, now: Now) -> Result<Log, Stop> {
+pub(crate) fn open(disk: &MemDisk, config: &LogSettings, now: Now) -> Result<Log, Stop> {
     let root = Path::new(ROOT);
     let offset = |name| -> Result<Offset, Stop> {
         let found = checkpoint::read(disk, root, name)?;
@@ -112,7 +114,8 @@ pub(crate) fn open(disk: &MemDisk, config: &LogConfig, now: Now) -> Result<Log, 
         now,
     };
     let dir = PathBuf::from(ROOT).join("t-0");
-    let (mut log, report) = Log::open(Arc::new(disk.clone()), dir, config.clone(), options)?;
+    let (mut log, report) =
+        Log::with_settings(Arc::new(disk.clone()), dir, config.clone(), options)?;
     if report.must_sync {
         sync_recovered(disk, &mut log, now)?;
     }
@@ -158,7 +161,7 @@ impl Workload {
         }
     }
 
-    pub(crate) fn config(&self) -> &LogConfig {
+    pub(crate) fn config(&self) -> &LogSettings {
         &self.config
     }
 
@@ -248,9 +251,15 @@ impl Workload {
     }
 
     fn append_as_leader(&mut self, bytes: &[u8]) -> Result<bool, Stop> {
-        let rules = ProduceRules { timestamp_after_max_ms: i64::MAX, ..ProduceRules::default() };
+        let rules = BatchRules {
+            topic: &TopicSettings {
+                message_timestamp_after_max_ms: i64::MAX,
+                ..TopicSettings::default()
+            },
+            ..batch_rules()
+        };
         let (now, epoch) = (self.now(), LeaderEpoch(self.epoch));
-        let batch = validate(bytes, &rules, now).map_err(|e| Stop(format!("{e:?}")))?;
+        let batch = validate_batch(bytes, &rules, now).map_err(|e| Stop(format!("{e:?}")))?;
         let expected = placed(bytes, Offset(self.model.end), epoch);
         self.written(&expected);
         match self.log()?.append_as_leader(&batch, None, epoch, now) {
@@ -320,7 +329,7 @@ impl Workload {
             next = BatchView::parse(&bytes).unwrap().header().next_offset();
             all.extend_from_slice(&bytes);
         }
-        if all.len() > self.config.segment_bytes as usize {
+        if all.len() > self.config.topic.segment_bytes as usize {
             return Ok(());
         }
         self.written(&all);
@@ -469,8 +478,7 @@ pub(crate) fn append_durably(log: &mut Log, model: &mut Model, now: Now) -> Resu
     }
     model.end = end.0;
     model.append(&placed(&bytes, end, epoch));
-    let batch =
-        validate(&bytes, &ProduceRules::default(), now).map_err(|e| Stop(format!("{e:?}")))?;
+    let batch = validate_batch(&bytes, &batch_rules(), now).map_err(|e| Stop(format!("{e:?}")))?;
     match log.append_as_leader(&batch, None, epoch, now) {
         Err(AppendError::Storage(StorageError::Full { .. })) => return Err(Stop("full".into())),
         other => other?,
