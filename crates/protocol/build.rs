@@ -5,9 +5,8 @@ use std::error::Error;
 use std::fs;
 use std::path::Path;
 
-use ottla_codegen::enums::{self, Names};
-use ottla_codegen::schema::{self, Kind, Message};
-use ottla_codegen::{emit, later};
+use ottla_codegen::schema::{self, Message};
+use ottla_codegen::{emit, enums};
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=schemas");
@@ -38,36 +37,15 @@ fn main() -> Result<(), Box<dyn Error>> {
     fs::write(out.join("messages.rs"), emit::messages(&all))?;
     fs::write(out.join("every_message.rs"), emit::every_message(&all))?;
     fs::write(out.join("api_keys.rs"), enums::api_keys(&rpc))?;
-    fs::write(out.join("released_api_keys.rs"), enums::released_api_keys(&rpc))?;
-    fs::write(out.join("later_fields.rs"), later::storage(&all))?;
 
-    let names = Names { released: "MetadataRecord", successor: "MetadataMessage" };
-    let mut records = enums::metadata_records(&metadata, names);
-    for (messages, released, successor, topic) in [
-        (offsets, "ConsumerOffsets", "GroupRecord", "__consumer_offsets"),
-        (transactions, "TransactionState", "TransactionRecord", "__transaction_state"),
-        (share, "ShareGroupState", "ShareRecord", "__share_group_state"),
+    let mut records = enums::metadata_records(&metadata);
+    for (messages, name, topic) in [
+        (offsets, "GroupRecord", "__consumer_offsets"),
+        (transactions, "TransactionRecord", "__transaction_state"),
+        (share, "ShareRecord", "__share_group_state"),
     ] {
-        records += &enums::coordinator_records(&messages, Names { released, successor }, topic);
+        records += &enums::coordinator_records(&messages, name, topic);
     }
     fs::write(out.join("log_records.rs"), records)?;
-
-    let is_fetch = |message: &Message| message.key == Some(1);
-    let grown: Vec<_> = rpc.into_iter().filter(is_fetch).map(grown_since_version_12).collect();
-    all.extend(grown.clone());
-    fs::write(out.join("later_fields_test.rs"), emit::messages(&grown) + &later::storage(&all))?;
     Ok(())
-}
-
-/// Copies a message for the unit tests, as if its structs had been released before version 12.
-fn grown_since_version_12(mut message: Message) -> Message {
-    let name = format!("Grown{}", message.name);
-    for st in &mut message.structs {
-        if st.name == message.name {
-            st.name.clone_from(&name);
-        }
-        st.fields.iter_mut().for_each(|field| field.is_released &= field.versions.min < 12);
-    }
-    // A header belongs to no API.
-    Message { name, kind: Kind::Header, ..message }
 }

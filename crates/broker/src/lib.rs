@@ -18,7 +18,6 @@
 
 mod broker;
 pub mod clients;
-mod compat;
 pub mod coordinator;
 mod lifecycle;
 pub mod log;
@@ -33,7 +32,6 @@ pub use broker::startup::{StartBroker, StartError};
 pub use broker::{Broker, Call, Components, jobs};
 pub use clients::listener::{Endpoint, Listener, ListenerKind};
 pub use clients::{ConnectionInfo, HeartbeatSource, Software};
-pub use compat::*;
 pub use lifecycle::{Stage, StartupWait};
 pub use log::OpenTask;
 pub use ottla_replication::Partitions;

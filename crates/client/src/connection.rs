@@ -11,7 +11,7 @@ use ottla_net::client::{Client, ClientOptions};
 use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::messages::ApiVersionsRequest;
-use ottla_protocol::{ApiKeys, ByteString};
+use ottla_protocol::{ApiKey, ByteString};
 
 use crate::auth::access::Access;
 use crate::auth::sasl::authenticate;
@@ -162,7 +162,7 @@ impl Connection {
         self.version_of(R::API, max.min(*R::VERSIONS.end()))
     }
 
-    fn version_of(&self, key: ApiKeys, max: i16) -> Outcome<i16> {
+    fn version_of(&self, key: ApiKey, max: i16) -> Outcome<i16> {
         let ours = key.stable_versions();
         let none = || {
             Failure::Failed(format!(
@@ -244,7 +244,7 @@ impl Connection {
         Ok(response)
     }
 
-    fn invalid_response(&self, key: ApiKeys, why: &dyn fmt::Display) -> Failure {
+    fn invalid_response(&self, key: ApiKey, why: &dyn fmt::Display) -> Failure {
         let address = &self.address;
         Failure::Failed(format!(
             "invalid {key} response from {address}: {why}; check that it is a Kafka broker"

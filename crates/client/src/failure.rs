@@ -6,8 +6,6 @@ use ottla_net::client::ClientError;
 use ottla_protocol::ErrorCode;
 
 use crate::auth::tls;
-#[allow(deprecated, reason = "a released name")]
-pub use crate::compat::Refusal;
 
 /// The result of a client operation.
 pub type Outcome<T = ()> = Result<T, Failure>;

@@ -14,7 +14,6 @@ pub mod admin;
 pub mod auth;
 pub mod backoff;
 mod cluster;
-mod compat;
 mod connection;
 pub mod consume;
 pub mod failure;
@@ -51,8 +50,6 @@ pub use auth::access::Access;
 #[doc(hidden)]
 pub use cluster::check_topic;
 pub use cluster::{Cluster, Coordinator, Target, topic_names, topic_not_found};
-#[doc(hidden)]
-pub use compat::root::*;
 pub use connection::{Address, CLIENT_ID, Connection};
 #[doc(hidden)]
 pub use murmur2::partition_of;

@@ -17,14 +17,12 @@ use ottla_protocol::messages::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, HeartbeatRequest, JoinGroupRequest,
     JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
 };
-use ottla_protocol::{ApiKeys, ByteString, ErrorCode};
+use ottla_protocol::{ApiKey, ByteString, ErrorCode};
 
 pub use self::assignor::Assignor;
 use self::assignor::{PartitionCounts, Subscriber};
 use self::consumer_protocol::Reconciliation;
 use crate::cluster::attempt::within;
-#[allow(deprecated, reason = "a released name")]
-pub use crate::compat::read_blob;
 use crate::failure::{Failure, Outcome, check, failed};
 use crate::partition::{expand, index_entries};
 use crate::{
@@ -357,8 +355,8 @@ impl Member {
         };
         // JoinGroup waits for the other members, and SyncGroup for the group's leader.
         let limit = match R::API {
-            ApiKeys::JoinGroup => None,
-            ApiKeys::SyncGroup => Some(cluster.target.timeout),
+            ApiKey::JoinGroup => None,
+            ApiKey::SyncGroup => Some(cluster.target.timeout),
             _ => limit,
         };
         let address = connection.address.clone();

@@ -23,8 +23,6 @@ use self::leaders::Leaders;
 pub use self::partitioner::Partitioner;
 use self::partitioner::Partitions;
 use self::queue::Queue;
-#[allow(deprecated, reason = "a released name")]
-pub use crate::compat::Produce;
 use crate::failure::{Failure, Outcome, check};
 use crate::{Cluster, RETRY_PAUSE, TopicPartition, check_topic, is_retriable};
 

@@ -5,8 +5,6 @@ use std::time::Duration;
 use chrono::{DateTime, Datelike, NaiveDate, NaiveTime, Timelike};
 use regex::Regex;
 
-#[allow(deprecated, reason = "a released name")]
-pub use crate::compat::patience;
 pub use crate::now_millis;
 
 const DAY_MS: i64 = 86_400_000;

@@ -3,7 +3,6 @@
 use std::fmt::Write as _;
 
 use super::enums::api_name;
-use super::later::LaterFields;
 use super::names::{camel, snake};
 use super::schema::{Field, Kind, Message, Struct, Type, Versions};
 
@@ -11,7 +10,7 @@ use super::schema::{Field, Kind, Message, Struct, Type, Versions};
 pub fn every_message(messages: &[Message]) -> String {
     let names: Vec<&str> = messages.iter().map(|message| message.name.as_str()).collect();
     format!(
-        "#[doc(hidden)] #[macro_export] macro_rules! every_message {{ ($then:ident) => {{ $then! {{ {} }} }}; }}\n",
+        "/// Calls a macro with the names of all messages.\n#[macro_export] macro_rules! every_message {{ ($then:ident) => {{ $then! {{ {} }} }}; }}\n",
         names.join(", ")
     )
 }
@@ -20,22 +19,17 @@ pub fn every_message(messages: &[Message]) -> String {
 pub fn messages(messages: &[Message]) -> String {
     let mut out = String::new();
     for message in messages {
-        let (module, hidden) = (snake(&message.name), hidden_unless(message.is_released()));
+        let module = snake(&message.name);
         line(&mut out, &format!("/// `{}`: {}.", message.name, describe(message)));
-        line(&mut out, &format!("{hidden}pub mod {module} {{\nuse super::prelude::*;"));
+        line(&mut out, &format!("pub mod {module} {{\nuse super::prelude::*;"));
         for st in &message.structs {
             Emitter { message, st }.emit(&mut out);
         }
-        traits(&mut out, message, messages);
+        traits(&mut out, message);
         line(&mut out, "}");
-        line(&mut out, &format!("{hidden}pub use {module}::{};", message.name));
+        line(&mut out, &format!("pub use {module}::{};", message.name));
     }
     out
-}
-
-/// The stability promise does not cover a hidden item, which can therefore grow.
-fn hidden_unless(is_released: bool) -> &'static str {
-    if is_released { "" } else { "#[doc(hidden)]\n" }
 }
 
 fn line(out: &mut String, text: &str) {
@@ -62,7 +56,7 @@ fn range(versions: Versions) -> String {
     }
 }
 
-fn traits(out: &mut String, message: &Message, all: &[Message]) {
+fn traits(out: &mut String, message: &Message) {
     let name = &message.name;
     // RangeInclusive::new: a literal `0..=-1` would trip a lint.
     let (min, max) = message.valid.map_or((0, -1), |valid| (valid.min, valid.max));
@@ -79,17 +73,12 @@ const FLEXIBLE_FROM: Option<i16> = {:?};
     );
     match (message.kind, message.key) {
         (Kind::Request, _) => {
-            let (api, stem) = (api_name(message, all), name.trim_end_matches("Request"));
-            let (request, key) = if message.is_released() {
-                ("Request", "KEY: ApiKey = ApiKey")
-            } else {
-                ("crate::codec::ApiRequest", "API: crate::ApiKeys = crate::ApiKeys")
-            };
+            let api = api_name(message);
             let _ = writeln!(
                 out,
-                "impl {request} for {name} {{
-const {key}::{api};
-type Response = super::{stem}Response;
+                "impl ApiRequest for {name} {{
+const API: ApiKey = ApiKey::{api};
+type Response = super::{api}Response;
 }}"
             );
         }
@@ -155,9 +144,6 @@ impl Emitter<'_> {
     fn emit(&self, out: &mut String) {
         self.definition(out);
         self.default(out);
-        if let Some(later) = self.later_fields() {
-            later.emit(out);
-        }
         let _ = writeln!(
             out,
             "impl Element for {} {{
@@ -199,21 +185,6 @@ fn read(d: &mut Decoder, version: i16, _: bool, _: &'static str) -> Result<Self,
         line(out, "to.end_struct();\n}\n}");
     }
 
-    fn later_fields(&self) -> Option<LaterFields<'_>> {
-        LaterFields::of(self.message, self.st)
-    }
-
-    /// The fields that are members of the Rust struct itself.
-    fn members(&self) -> impl Iterator<Item = &Field> {
-        self.st.fields.iter().filter(|field| !self.st.is_later(field))
-    }
-
-    /// The place into which `read` decodes a field.
-    fn target(&self, field: &Field) -> String {
-        let owner = if self.st.is_later(field) { "later" } else { "m" };
-        format!("{owner}.{}", snake(&field.name))
-    }
-
     fn flexible(&self) -> Condition {
         match (self.message.flexible, self.message.valid) {
             (Some(min), Some(_)) => self.in_versions(Versions { min, max: i16::MAX }),
@@ -246,11 +217,10 @@ fn read(d: &mut Decoder, version: i16, _: bool, _: &'static str) -> Result<Self,
         } else {
             line(out, &format!("/// Part of [`{}`].", self.message.name));
         }
-        out.push_str(hidden_unless(self.st.is_released));
         // Only where every default is the type's own can it be derived.
-        let derived = if self.members().all(plain_default) { ", Default" } else { "" };
+        let derived = if self.st.fields.iter().all(plain_default) { ", Default" } else { "" };
         line(out, &format!("#[derive(Debug, Clone, PartialEq{derived})]\npub struct {name} {{"));
-        for field in self.members() {
+        for field in &self.st.fields {
             let _ = writeln!(
                 out,
                 "/// {}.\npub {}: {},",
@@ -270,11 +240,11 @@ fn read(d: &mut Decoder, version: i16, _: bool, _: &'static str) -> Result<Self,
 
     fn default(&self, out: &mut String) {
         let name = &self.st.name;
-        if self.members().all(plain_default) {
+        if self.st.fields.iter().all(plain_default) {
             return;
         }
         line(out, &format!("impl Default for {name} {{\nfn default() -> Self {{ Self {{"));
-        for field in self.members() {
+        for field in &self.st.fields {
             let _ = writeln!(out, "{}: {},", snake(&field.name), default_value(field));
         }
         if self.has_tags() {
@@ -314,20 +284,18 @@ fn read(d: &mut Decoder, version: i16, _: bool, _: &'static str) -> Result<Self,
         self.flex_binding(out);
         let empty = self.st.fields.is_empty() && !self.has_tags();
         line(out, if empty { "let m = Self::default();" } else { "let mut m = Self::default();" });
-        if let Some(later) = self.later_fields() {
-            line(out, &format!("let mut later = {}::default();", later.type_name()));
-        }
         for field in self.st.fields.iter().filter(|field| field.tag.is_none()) {
-            let assign = format!("{} = {};", self.target(field), self.read_value(field));
+            let assign = format!(
+                "{} = {};",
+                format_args!("m.{}", snake(&field.name)),
+                self.read_value(field)
+            );
             guarded(out, &self.in_versions(field.versions), &assign);
         }
         if self.has_tags() {
             let mut tags = String::new();
             self.read_tags(&mut tags);
             guarded(out, &self.flexible_by_name(), &tags);
-        }
-        if let Some(later) = self.later_fields() {
-            line(out, &later.store());
         }
         line(out, "Ok(m)");
     }
@@ -357,7 +325,7 @@ fn read(d: &mut Decoder, version: i16, _: bool, _: &'static str) -> Result<Self,
             let _ = writeln!(
                 out,
                 "{tag}{guard} => {} = {},",
-                self.target(field),
+                format_args!("m.{}", snake(&field.name)),
                 self.read_value(field)
             );
         }
@@ -528,7 +496,7 @@ fn guarded(out: &mut String, condition: &Condition, body: &str) {
     }
 }
 
-pub(crate) fn field_doc(field: &Field) -> String {
+fn field_doc(field: &Field) -> String {
     let mut doc = format!("`{}`, versions {}", type_name(&field.ty), range(field.versions));
     if let Some(null) = field.null {
         let _ = write!(doc, ", null in {}", range(null));
@@ -550,7 +518,7 @@ fn type_name(ty: &Type) -> String {
     }
 }
 
-pub(crate) fn rust_type(field: &Field) -> String {
+fn rust_type(field: &Field) -> String {
     let ty = bare_type(&field.ty);
     if field.null.is_some() { format!("Option<{ty}>") } else { ty }
 }
@@ -585,7 +553,7 @@ fn plain_default(field: &Field) -> bool {
     }
 }
 
-pub(crate) fn default_value(field: &Field) -> String {
+fn default_value(field: &Field) -> String {
     match (&field.null, field.default.as_deref()) {
         _ if plain_default(field) => "Default::default()".to_owned(),
         // Nullable, but empty by default.

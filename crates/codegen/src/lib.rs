@@ -11,8 +11,6 @@ pub mod emit;
 #[doc(hidden)]
 pub mod enums;
 #[doc(hidden)]
-pub mod later;
-#[doc(hidden)]
 pub mod names;
 #[doc(hidden)]
 pub mod schema;

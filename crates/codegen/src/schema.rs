@@ -68,8 +68,6 @@ pub struct Field {
     pub ignorable: bool,
     /// Never compact, even in flexible versions.
     pub never_flexible: bool,
-    /// Whether the line has no `since`.
-    pub is_released: bool,
 }
 
 /// A struct: the message itself, or one nested in it.
@@ -77,15 +75,6 @@ pub struct Field {
 pub struct Struct {
     pub name: String,
     pub fields: Vec<Field>,
-    /// Whether the Rust struct is released, and so cannot gain a member.
-    pub is_released: bool,
-}
-
-impl Struct {
-    /// Whether this struct was released without `field`.
-    pub fn is_later(&self, field: &Field) -> bool {
-        self.is_released && !field.is_released
-    }
 }
 
 /// One message.
@@ -101,13 +90,6 @@ pub struct Message {
     pub latest_unstable: bool,
     /// The message itself first, then the nested ones in the order of the schema.
     pub structs: Vec<Struct>,
-}
-
-impl Message {
-    /// Whether the message's first line has no `since`.
-    pub fn is_released(&self) -> bool {
-        self.structs[0].is_released
-    }
 }
 
 type Result<T> = std::result::Result<T, SchemaError>;
@@ -143,7 +125,6 @@ pub fn parse(file: &str, text: &str) -> Result<Vec<Message>> {
         if fields != indent {
             return place.fail(format!("indented by {indent}, expected {fields}"));
         }
-        let is_released = current.structs[parent].is_released && !parts.clone().any(is_since);
         let nested = match head.strip_prefix("struct ") {
             Some(name) => Some(name.to_owned()),
             None => {
@@ -167,7 +148,7 @@ pub fn parse(file: &str, text: &str) -> Result<Vec<Message>> {
                 if current.structs.iter().any(|other| other.name == name) {
                     return place.fail(format!("a second struct {name}"));
                 }
-                current.structs.push(Struct { name, fields: Vec::new(), is_released });
+                current.structs.push(Struct { name, fields: Vec::new() });
                 open.push((index, indent + 2));
             }
         }
@@ -217,7 +198,7 @@ fn message<'a>(
         flexible: None,
         listeners: Vec::new(),
         latest_unstable: false,
-        structs: vec![Struct { name: name.to_owned(), fields: Vec::new(), is_released: true }],
+        structs: vec![Struct { name: name.to_owned(), fields: Vec::new() }],
     };
     let (mut has_valid, mut has_flexible) = (false, false);
     for attribute in attributes {
@@ -234,7 +215,6 @@ fn message<'a>(
             }
             ("listeners", list) => message.listeners = list.split(',').map(str::to_owned).collect(),
             ("latest-unstable", "") => message.latest_unstable = true,
-            _ if is_since(attribute) => message.structs[0].is_released = false,
             _ => return place.fail(format!("unknown attribute {attribute:?} of a message")),
         }
     }
@@ -265,7 +245,6 @@ fn field<'a>(
         tag: None,
         ignorable: false,
         never_flexible: false,
-        is_released: true,
     };
     for attribute in attributes {
         match attribute.split_once(' ').unwrap_or((attribute, "")) {
@@ -281,7 +260,6 @@ fn field<'a>(
             }
             ("ignorable", "") => field.ignorable = true,
             ("flexible", "none") => field.never_flexible = true,
-            _ if is_since(attribute) => field.is_released = false,
             // What a client keys its map by, and what kind of name it is: of no use here.
             ("key", "") | ("entity", _) => {}
             _ => return place.fail(format!("unknown attribute {attribute:?} of field {name}")),
@@ -289,11 +267,6 @@ fn field<'a>(
     }
     check_default(place, &field)?;
     Ok(field)
-}
-
-/// Whether an attribute marks its line as newer than the released Rust types.
-fn is_since(attribute: &str) -> bool {
-    attribute.starts_with("since ")
 }
 
 fn check_default(place: Place<'_>, field: &Field) -> Result<()> {
@@ -388,13 +361,6 @@ fn check(file: &str, message: &Message) -> Result<()> {
                 && !message.structs.iter().any(|other| other.name == name)
             {
                 return fail(format!("{}.{} has the unknown type {name}", st.name, field.name));
-            }
-            if st.is_later(field) && message.flexible.is_none() {
-                return fail(format!(
-                    "{} was released without tagged fields and cannot gain {}; declare a successor \
-                     as described in schemas/README.md",
-                    st.name, field.name
-                ));
             }
             let first = field.versions.min.max(message.valid.map_or(0, |valid| valid.min));
             if field.tag.is_some() && message.flexible.is_none_or(|flexible| flexible > first) {

@@ -1,8 +1,8 @@
 //! The generator: what it makes of good schema lines, and what it says about bad ones.
 
+use ottla_codegen::emit;
 use ottla_codegen::names::snake;
 use ottla_codegen::schema::{self, Kind, Type, Versions};
-use ottla_codegen::{emit, enums};
 
 const HEAD: &str = "request ARequest | key 0 | valid 0-3 | flexible 2+ | listeners broker\n";
 
@@ -75,11 +75,6 @@ fn bad_lines_are_named_with_their_place_and_reason() {
             "a.schema: ARequest: ARequest.X is tagged in a version that is not flexible",
         ),
         ("@  X: int8 | 0+ | since", "a.schema:2: unknown attribute \"since\" of field X"),
-        (
-            "data A | valid 0-1 | flexible none\n  X: int8 | 1+ | since 4.5",
-            "a.schema: A: A was released without tagged fields and cannot gain X; declare a \
-             successor as described in schemas/README.md",
-        ),
         ("@  X: [Y] | 0+\n    Z: [Y] | 0+", "a.schema: ARequest: a struct contains itself"),
     ];
     for (text, want) in rows {
@@ -111,37 +106,4 @@ fn conditions_settled_by_the_valid_versions_are_not_emitted() {
     assert!(code.contains("\nm.x = "), "{code}");
     assert!(code.contains("if version >= 1 {\nm.y = "), "{code}");
     assert!(!code.contains("m.z = "), "{code}");
-}
-
-#[test]
-fn since_covers_everything_that_is_nested_in_its_line() {
-    let text = format!(
-        "{HEAD}  X: [Old] | 0+
-    Y: [New] | 3+ | since 4.5
-      Z: [Inner] | 3+
-        A: int8 | 3+ | since 4.6
-  struct Shared | 3+ | since 4.5
-    B: int8 | 3+
-"
-    );
-    let messages = schema::parse("a.schema", &text).expect("a good schema");
-    let structs = &messages[0].structs;
-    let released: Vec<_> = structs.iter().filter(|st| st.is_released).map(|st| &st.name).collect();
-    assert_eq!(released, ["ARequest", "Old"]);
-    let later = structs.iter().flat_map(|st| st.fields.iter().filter(|field| st.is_later(field)));
-    assert_eq!(later.map(|field| &field.name).collect::<Vec<_>>(), ["Y"]);
-}
-
-#[test]
-fn later_requests_leave_the_released_api_keys_unchanged() {
-    let text = format!(
-        "{HEAD}request AV4Request | key 0 | valid 0-4 | flexible 2+ | since 4.5
-request BRequest | key 9 | valid 0 | flexible 0+ | since 4.5
-"
-    );
-    let messages = schema::parse("a.schema", &text).expect("a good schema");
-    assert_eq!(enums::released_api_keys(&messages), enums::released_api_keys(&messages[..1]));
-    let code = enums::api_keys(&messages);
-    assert!(code.contains(r#"key: 0, name: "A", min: 0, max: 4"#), "{code}");
-    assert!(code.contains("9 => Some(Self::B)") && !code.contains("AV4"), "{code}");
 }

@@ -9,7 +9,6 @@ mod broker;
 mod checks;
 mod classes;
 mod client_metrics;
-mod compat;
 mod def;
 mod describe;
 mod error;
@@ -45,14 +44,12 @@ pub use alter::{
 };
 pub use broker::{BrokerConfig, PACKAGED, Settings, Source, parse_override};
 pub use client_metrics::{ClientMetricsConfig, Regex, SELECTORS};
-pub use compat::{TieringSettings, TopicConfig};
 pub use def::{Default, Importance, KeyDef, Support, Type, UpdateMode, Valid};
-pub use describe::REASSIGNMENT_STATE_PREFIX;
 #[doc(hidden)]
 pub use describe::created_topic_value;
 pub use describe::{
-    Entry, Synonym, created_topic, describe_broker, describe_broker_defaults,
-    describe_client_metrics, describe_group, describe_topic,
+    Entry, REASSIGNMENT_STATE_PREFIX, Synonym, created_topic, describe_broker,
+    describe_broker_defaults, describe_client_metrics, describe_group, describe_topic,
 };
 pub use error::{AlterError, ConfigError, Warning};
 pub use field::{CompressionType, ThrottledReplicas, TimestampType};

@@ -6,13 +6,10 @@
 //! the node has two samples.
 #![allow(missing_docs, reason = "a field has a comment only where its name is not enough")]
 
-mod compat;
-
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::compat::{HealthIssue, Overview};
 use crate::process::Process;
 
 /// One page of a list.

@@ -58,14 +58,17 @@ pub(crate) enum Outcome<'a> {
 /// Reports a login, a rejected login or the end of a session.
 pub(crate) fn session(broker: &Broker, identity: &ForwardedClient, event: SessionEvent) {
     let authenticated = |outcome, principal, detail| {
-        broker.env().audit(&AuditEvent {
-            kind: AuditKind::Authentication,
-            outcome,
-            actor: actor(identity, principal),
-            action: "CONSOLE",
-            resource: None,
-            detail,
-        });
+        broker.env().audit(
+            &AuditEvent {
+                kind: AuditKind::Authentication,
+                outcome,
+                actor: actor(identity, principal),
+                action: "CONSOLE",
+                resource: None,
+                detail,
+            },
+            None,
+        );
     };
     let user = describe(identity);
     match event {
@@ -98,7 +101,7 @@ pub(crate) fn action(
         }
         _ => outcome,
     };
-    broker.env().audit(&audit_event(identity, action, outcome));
+    broker.env().audit(&audit_event(identity, action, outcome), None);
     let user = describe(identity);
     let (verb, done, object) = match action {
         Action::Produce { topic } => ("write", "wrote", format!("a record to topic {topic:?}")),
@@ -123,14 +126,17 @@ pub(crate) fn action(
 pub(crate) fn rejected_change(broker: &Broker, peer: SocketAddr, head: &Parts, error: &ApiError) {
     let address = peer.ip().to_canonical();
     let detail = format!("{} {}: {}", head.method, truncate(head.uri.path()), error.message);
-    broker.env().audit(&AuditEvent {
-        kind: AuditKind::Authorization,
-        outcome: AuditOutcome::Denied,
-        actor: AuditActor { principal: None, address, listener: "console", client_id: "" },
-        action: "CONSOLE",
-        resource: None,
-        detail: &detail,
-    });
+    broker.env().audit(
+        &AuditEvent {
+            kind: AuditKind::Authorization,
+            outcome: AuditOutcome::Denied,
+            actor: AuditActor { principal: None, address, listener: "console", client_id: "" },
+            action: "CONSOLE",
+            resource: None,
+            detail: &detail,
+        },
+        None,
+    );
     // Log at debug level, because unauthenticated clients could flood the log.
     tracing::debug!("rejected a console request from {address}: {}", escape(&detail));
 }

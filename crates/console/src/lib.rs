@@ -19,7 +19,6 @@ mod audit;
 mod auth;
 mod budget;
 mod cluster;
-mod compat;
 mod console;
 mod error;
 mod handlers;
@@ -36,13 +35,8 @@ mod transport;
 mod unsupported_peers;
 mod workers;
 
-#[allow(deprecated, reason = "the released path of the function")]
-pub use compat::answer;
 pub use console::Console;
 pub use history::History;
-#[allow(deprecated, reason = "a released path")]
-#[doc(hidden)]
-pub use ottla_schema::records::samples as schema_samples;
 pub use process::Process;
 pub use reports::{Host, handle_query};
 pub use sampler::Sampler;

@@ -19,7 +19,7 @@ use ottla_local::LocalConnection;
 use ottla_protocol::frame::decode_response;
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::EnvelopeRequest;
-use ottla_protocol::{ApiKeys, ErrorCode};
+use ottla_protocol::{ApiKey, ErrorCode};
 use tokio::sync::oneshot;
 
 use crate::unsupported_peers::UnsupportedPeers;
@@ -120,7 +120,7 @@ impl PeerConnection {
                         unsupported_peers.probe(broker, node).await.map_err(unreachable)?;
                     if !is_unsupported {
                         // The node has restarted. Repeat only a connection's first request, which is harmless.
-                        let is_first = frame.starts_with(&ApiKeys::ApiVersions.key().to_be_bytes());
+                        let is_first = frame.starts_with(&ApiKey::ApiVersions.key().to_be_bytes());
                         let response = if is_first { forward().await } else { Err(error) };
                         return open_envelope(response.map_err(unreachable)?);
                     }

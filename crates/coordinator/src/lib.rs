@@ -19,7 +19,6 @@ mod assigned;
 mod classic;
 mod command;
 mod commit;
-mod compat;
 mod config;
 mod consumer;
 mod cost;
@@ -47,7 +46,6 @@ mod type_conflicts;
 mod uncommitted;
 
 pub use command::GroupUndo;
-pub use compat::*;
 pub use config::GroupTime;
 pub use consumer::{Assignor, TopicFilter};
 pub use find::CoordinatorKind;

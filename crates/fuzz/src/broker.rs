@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ottla_broker::request::api::APIS;
 use ottla_protocol::codec::{ApiRequest, Message, encode_to_bytes};
 use ottla_protocol::messages::*;
-use ottla_protocol::{ApiKeys, ByteString, Records};
+use ottla_protocol::{ApiKey, ByteString, Records};
 use ottla_testkit::MemDisk;
 
 use crate::batches::samples;
@@ -67,7 +67,7 @@ struct Session {
 
 #[derive(Debug)]
 struct Asked {
-    api: Option<ApiKeys>,
+    api: Option<ApiKey>,
     version: i16,
     correlation_id: i32,
     may_be_silent: bool,
@@ -103,12 +103,12 @@ impl Session {
             bytes.copy_from_slice(&correlation_id.to_be_bytes());
         }
         let number = |at: usize| frame.get(at..at + 2).map(|b| i16::from_be_bytes([b[0], b[1]]));
-        let api = number(0).and_then(ApiKeys::from_key);
+        let api = number(0).and_then(ApiKey::from_key);
         self.waiting.push_back(Asked {
             api,
             version: number(2).unwrap_or(0),
             correlation_id,
-            may_be_silent: api == Some(ApiKeys::Produce),
+            may_be_silent: api == Some(ApiKey::Produce),
         });
         self.client.send(node, frame.into());
     }
@@ -166,7 +166,7 @@ fn step<R: ApiRequest>(version: i16, options: u8, request: &R) -> Vec<u8> {
     raw_step(R::API, version, options, &body).expect("a served request")
 }
 
-fn raw_step(key: ApiKeys, version: i16, options: u8, body: &[u8]) -> Option<Vec<u8>> {
+fn raw_step(key: ApiKey, version: i16, options: u8, body: &[u8]) -> Option<Vec<u8>> {
     let index = APIS.iter().position(|row| row.api == key)?;
     let row = APIS.get(index).filter(|row| row.versions.contains(&version))?;
     let head = [index as u8, (version - row.versions.start() + 1) as u8, options];
@@ -286,7 +286,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         .into_iter()
         .filter_map(|vector| {
             let name = vector.message.strip_suffix("Request")?;
-            let key = ApiKeys::all().find(|key| key.name() == name)?;
+            let key = ApiKey::all().find(|key| key.name() == name)?;
             raw_step(key, vector.version, 0, &vector.bytes)
         })
         .collect();

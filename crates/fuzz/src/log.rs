@@ -85,7 +85,7 @@ fn open(disk: &MemDisk, options: OpenLog) -> Option<Log> {
         topic.index_interval_bytes = 64;
         topic.segment_index_bytes = 1024;
     });
-    let opened = Log::with_settings(Arc::new(disk.clone()), PathBuf::from(DIR), config, options);
+    let opened = Log::open(Arc::new(disk.clone()), PathBuf::from(DIR), config, options);
     opened.ok().map(|(log, _)| log)
 }
 

@@ -8,7 +8,7 @@ use ottla_protocol::log_record::{
     GroupRecordKey, GroupRecordValue, ShareRecordKey, ShareRecordValue, TransactionRecordKey,
     TransactionRecordValue, key_type,
 };
-use ottla_protocol::{ApiKeys, MetadataMessage};
+use ottla_protocol::{ApiKey, MetadataRecord};
 
 use crate::input::{Input, chunk};
 use ottla_fixtures::messages::{Codec, codec_of, codecs, vectors};
@@ -59,7 +59,7 @@ pub(crate) fn message_seeds() -> Vec<Vec<u8>> {
             // The record in its envelope, as each type for which it is readable.
             for number in 0..40 {
                 let value = [&[1, number, vector.version as u8][..], &vector.bytes].concat();
-                if MetadataMessage::decode(value.clone().into()).is_ok() {
+                if MetadataRecord::decode(value.clone().into()).is_ok() {
                     seeds.push([&[1, 0, 0][..], &chunk(&[]), &value].concat());
                 }
             }
@@ -75,11 +75,11 @@ pub(crate) fn message_seeds() -> Vec<Vec<u8>> {
 }
 
 /// The APIs that exist.
-fn served() -> Vec<ApiKeys> {
-    ApiKeys::all().filter(|key| !key.versions().is_empty()).collect()
+fn served() -> Vec<ApiKey> {
+    ApiKey::all().filter(|key| !key.versions().is_empty()).collect()
 }
 
-pub(crate) fn request_codec(key: ApiKeys) -> &'static Codec {
+pub(crate) fn request_codec(key: ApiKey) -> &'static Codec {
     codec_of(&format!("{}Request", key.name()))
 }
 
@@ -133,9 +133,9 @@ macro_rules! coordinator {
 fn envelopes(envelope: u8, key: Bytes, value: Bytes) {
     match envelope % 4 {
         1 => {
-            if let Ok((record, version)) = MetadataMessage::decode(value) {
+            if let Ok((record, version)) = MetadataRecord::decode(value) {
                 let bytes = record.encode(version).expect("what decodes must encode");
-                let again = MetadataMessage::decode(bytes.clone()).map(|(record, version)| {
+                let again = MetadataRecord::decode(bytes.clone()).map(|(record, version)| {
                     record.encode(version).expect("what decodes must encode")
                 });
                 assert_eq!(again, Ok(bytes));

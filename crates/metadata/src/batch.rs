@@ -2,17 +2,15 @@
 //! `BatchBuilder` and `RecordsIterator` with `MetadataRecordSerde`.
 
 use bytes::Bytes;
-use ottla_protocol::MetadataMessage;
 use ottla_protocol::codec::EncodeError;
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
-use ottla_protocol::log_record;
 use ottla_protocol::records::{
     BatchBuilder, BatchOptions, BatchView, BuildError, RecordError, WalkLimits, records,
 };
+use ottla_protocol::{MetadataRecord, log_record};
 
-pub use crate::compat::records::{decode_batch, encode_batches};
 use crate::image::Provenance;
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 /// The size limit of a metadata batch, as in Kafka. A batch with a single record may exceed it.
 pub const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -88,7 +86,7 @@ pub enum ReadError {
 /// Fails if a record cannot be encoded in its schema version.
 #[doc(hidden)]
 pub fn write_batches(
-    records: &[VersionedMessage],
+    records: &[VersionedRecord],
     place: BatchPlace,
     bytes_max: usize,
 ) -> Result<Vec<EncodedBatch>, BatchError> {
@@ -130,7 +128,7 @@ fn finish(builder: BatchBuilder) -> Result<EncodedBatch, BatchError> {
 ///
 /// Fails if this release cannot decode the batch or a record. Replay must stop at that batch.
 #[doc(hidden)]
-pub fn read_batch(batch: &BatchView<'_>) -> Result<(Provenance, Vec<MetadataMessage>), ReadError> {
+pub fn read_batch(batch: &BatchView<'_>) -> Result<(Provenance, Vec<MetadataRecord>), ReadError> {
     let header = batch.header();
     let at = Provenance {
         offset: header.last_offset(),
@@ -149,8 +147,8 @@ pub fn read_batch(batch: &BatchView<'_>) -> Result<(Provenance, Vec<MetadataMess
         let offset = record.offset;
         let value = record.value.ok_or(ReadError::NoValue(offset))?;
         let value = Bytes::copy_from_slice(&value);
-        let (record, _) = MetadataMessage::decode(value)
-            .map_err(|source| ReadError::Record { offset, source })?;
+        let (record, _) =
+            MetadataRecord::decode(value).map_err(|source| ReadError::Record { offset, source })?;
         decoded.push(record);
     }
     Ok((at, decoded))

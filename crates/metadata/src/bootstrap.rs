@@ -3,13 +3,12 @@
 
 use ottla_protocol::messages as m;
 
-pub use crate::compat::records::{abort_record, activation_records, format_records};
 use crate::features::{
     ELR_VERSION, Feature, KRAFT_VERSION, METADATA_VERSION, MetadataVersion, SUPPORTED_FEATURES,
 };
 use crate::image::ConfigResource;
 use crate::image::convert::text;
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 /// The name of the metadata transaction that holds the bootstrap records.
 const TRANSACTION: &str = "Bootstrap records";
@@ -21,7 +20,7 @@ const TRANSACTION: &str = "Bootstrap records";
 /// are omitted. kraft.version is also omitted, because a control record stores it.
 #[must_use]
 #[doc(hidden)]
-pub fn feature_records(levels: &[(&str, i16)]) -> Vec<VersionedMessage> {
+pub fn feature_records(levels: &[(&str, i16)]) -> Vec<VersionedRecord> {
     let level_of = |feature: &Feature| {
         let given = levels.iter().find(|(name, _)| *name == feature.name);
         given.map_or(feature.max, |(_, level)| *level)
@@ -46,10 +45,10 @@ pub fn feature_records(levels: &[(&str, i16)]) -> Vec<VersionedMessage> {
 #[must_use]
 #[doc(hidden)]
 pub fn initial_records(
-    bootstrap: &[VersionedMessage],
+    bootstrap: &[VersionedRecord],
     min_insync_replicas: i32,
-) -> Vec<VersionedMessage> {
-    use ottla_protocol::MetadataMessage::FeatureLevel;
+) -> Vec<VersionedRecord> {
+    use ottla_protocol::MetadataRecord::FeatureLevel;
     let level_of = |name: &str| {
         bootstrap.iter().find_map(|record| match &record.record {
             FeatureLevel(feature) if *feature.name == *name => Some(feature.feature_level),
@@ -66,8 +65,8 @@ pub fn initial_records(
     if version.has_transactions() {
         let begin =
             m::BeginTransactionRecord { name: Some(text(TRANSACTION)), ..Default::default() };
-        records.insert(0, VersionedMessage::v0(begin));
-        records.push(VersionedMessage::v0(m::EndTransactionRecord::default()));
+        records.insert(0, VersionedRecord::v0(begin));
+        records.push(VersionedRecord::v0(m::EndTransactionRecord::default()));
     }
     records
 }
@@ -75,15 +74,15 @@ pub fn initial_records(
 /// Builds the record that aborts the open metadata transaction.
 #[must_use]
 #[doc(hidden)]
-pub fn abort_transaction(reason: &str) -> VersionedMessage {
-    VersionedMessage::v0(m::AbortTransactionRecord {
+pub fn abort_transaction(reason: &str) -> VersionedRecord {
+    VersionedRecord::v0(m::AbortTransactionRecord {
         reason: Some(text(reason)),
         ..Default::default()
     })
 }
 
-fn level((name, feature_level): (&str, i16)) -> VersionedMessage {
-    VersionedMessage::v0(m::FeatureLevelRecord {
+fn level((name, feature_level): (&str, i16)) -> VersionedRecord {
+    VersionedRecord::v0(m::FeatureLevelRecord {
         name: text(name),
         feature_level,
         ..Default::default()

@@ -15,7 +15,7 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
 use crate::ConfigResource;
 use crate::features::MetadataVersion;
 use crate::random::Random;
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 /// The length at which an error message is truncated. It may repeat a client's text, which escaping expands.
 const MESSAGE_BYTES_MAX: usize = 2000;
@@ -107,7 +107,7 @@ pub enum ControllerError {
 #[derive(Debug, Clone, PartialEq)]
 pub struct ControllerResult {
     /// The records to append, in order.
-    pub records: Vec<VersionedMessage>,
+    pub records: Vec<VersionedRecord>,
     /// Whether the records must be applied atomically. If such records do not fit in one batch,
     /// they need a metadata transaction.
     pub atomic: bool,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::BrokerConfig;
-use ottla_protocol::MetadataMessage;
+use ottla_protocol::MetadataRecord;
 use ottla_protocol::ids::{BrokerId, Monotonic, Now, Offset};
 
 use crate::command::{
@@ -25,7 +25,7 @@ use crate::heartbeats::Heartbeats;
 use crate::image::{Image, Provenance, ReplayError};
 use crate::loader::Loader;
 use crate::periodic::ElectionCheck;
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 use crate::recovery::Recovery;
 use crate::unreadable_replicas::ReadFailures;
 
@@ -60,9 +60,8 @@ pub struct ControllerConfig {
     pub token_check_interval: Duration,
     /// The node's static configuration, used for defaults and to validate dynamic configs.
     pub broker: Arc<BrokerConfig>,
-    /// The records of the bootstrap snapshot, such as feature levels. Only [`Controller::new`] reads
-    /// them.
-    pub bootstrap: Vec<crate::VersionedRecord>,
+    /// The records that the first active controller of a new cluster appends, such as feature levels.
+    pub bootstrap: Vec<VersionedRecord>,
 }
 
 impl ControllerConfig {
@@ -73,7 +72,7 @@ impl ControllerConfig {
         broker: Arc<BrokerConfig>,
         cluster_id: &str,
         kraft_version: i16,
-        bootstrap: Vec<crate::VersionedRecord>,
+        bootstrap: Vec<VersionedRecord>,
     ) -> Self {
         let number = |name: &str| match broker.value(name) {
             Some(ottla_config::Value::Integer(value)) => *value,
@@ -103,8 +102,6 @@ impl ControllerConfig {
 /// The controller state machine. [`Controller::execute`] describes how to drive it.
 pub struct Controller {
     config: ControllerConfig,
-    /// The records that the first active controller of a new cluster appends, such as feature levels.
-    bootstrap: Vec<VersionedMessage>,
     /// The metadata after all appended records, including uncommitted ones.
     speculative: Loader,
     committed: Loader,
@@ -130,15 +127,10 @@ impl Controller {
     /// Creates a standby controller. `image` comes from the latest snapshot, or is empty.
     #[must_use]
     #[doc(hidden)]
-    pub fn standby(
-        config: ControllerConfig,
-        bootstrap: Vec<VersionedMessage>,
-        image: Image,
-    ) -> Self {
+    pub fn new(config: ControllerConfig, image: Image) -> Self {
         let loader = Loader::new(image);
         Self {
             config,
-            bootstrap,
             speculative: loader.clone(),
             committed: loader,
             pending: VecDeque::new(),
@@ -158,7 +150,7 @@ impl Controller {
     /// Replaces all state with the image of a snapshot, and makes this controller a standby.
     #[doc(hidden)]
     pub fn load_snapshot(&mut self, image: Image) {
-        *self = Self::standby(self.config.clone(), std::mem::take(&mut self.bootstrap), image);
+        *self = Self::new(self.config.clone(), image);
     }
 
     /// Updates the finalized kraft.version, which the Raft layer owns.
@@ -200,7 +192,7 @@ impl Controller {
             visible: self.speculative.image(),
             in_transaction: self.speculative.in_transaction(),
             config: &self.config,
-            bootstrap: &self.bootstrap,
+            bootstrap: &self.config.bootstrap,
             heartbeats: &mut self.heartbeats,
             detector: &mut self.detector,
             disks: &mut self.disks,
@@ -212,7 +204,7 @@ impl Controller {
         let (records, response) = run(command, &mut env);
         // Drop the command if one of its records cannot be encoded. The append would fail and take
         // the metadata log offline, and a request must never cause that.
-        if !records.iter().all(VersionedMessage::is_encodable) {
+        if !records.iter().all(VersionedRecord::is_encodable) {
             return Ok(ControllerResult {
                 records: Vec::new(),
                 atomic: false,
@@ -236,7 +228,7 @@ impl Controller {
     pub fn replay_batch<'a>(
         &mut self,
         at: Provenance,
-        records: impl IntoIterator<Item = &'a MetadataMessage>,
+        records: impl IntoIterator<Item = &'a MetadataRecord>,
     ) -> Result<(), ReplayError> {
         let mut next = self.speculative.clone();
         next.replay_batch(at, records)?;
@@ -486,7 +478,7 @@ impl Controller {
 fn run(
     command: ControllerCommand,
     env: &mut Env<'_, '_>,
-) -> (Vec<VersionedMessage>, ControllerResponse) {
+) -> (Vec<VersionedRecord>, ControllerResponse) {
     dispatch!(command, env, run_internal)
 }
 

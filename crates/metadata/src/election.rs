@@ -11,7 +11,7 @@ use ottla_protocol::messages as m;
 use crate::image::convert::raw_ids;
 use crate::image::replay::NO_LEADER_CHANGE;
 use crate::image::{ConfigResource, Image, LeaderRecovery, PartitionImage, TopicImage};
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 use crate::recovery;
 use crate::recovery_history::awaits_first_leader;
 
@@ -97,7 +97,7 @@ impl<'a> PartitionChange<'a> {
 
     /// Elects a leader and builds the PartitionChangeRecord. Returns `None` if the partition's
     /// state stays the same.
-    pub(crate) fn build(mut self) -> Option<VersionedMessage> {
+    pub(crate) fn build(mut self) -> Option<VersionedRecord> {
         // An offline partition commits nothing, so its ELR stays valid if the feature is disabled.
         let elr_on =
             self.image.elr_enabled() || (self.old.isr.is_empty() && !self.old.elr.is_empty());
@@ -130,7 +130,7 @@ impl<'a> PartitionChange<'a> {
             record.leader_recovery_state = recovery.code();
         }
         let version = self.image.metadata_version().partition_record();
-        is_change(&record).then(|| VersionedMessage::new(record, version))
+        is_change(&record).then(|| VersionedRecord::new(record, version))
     }
 
     /// Keeps the last ISR member in the ISR when ELR is disabled, unless that replica has lost its

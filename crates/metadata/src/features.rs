@@ -1,10 +1,8 @@
 //! Feature names, their supported levels, and the capabilities of each metadata.version; the
 //! counterpart of Kafka's `Feature` and `MetadataVersion`.
 
-use ottla_protocol::ApiKeys;
+use ottla_protocol::ApiKey;
 use ottla_protocol::codec::ApiRequest;
-
-pub use crate::compat::FEATURES;
 
 /// The feature that decides which metadata record types and versions may be written.
 pub const METADATA_VERSION: &str = "metadata.version";
@@ -106,15 +104,15 @@ impl MetadataVersion {
     /// Like [`Self::request_version`], but takes an API key instead of a request type. `latest` is
     /// the highest version of that API that this node supports.
     #[must_use]
-    pub const fn api_version(self, api: ApiKeys, latest: i16) -> i16 {
+    pub const fn api_version(self, api: ApiKey, latest: i16) -> i16 {
         // Each arm names the first level at which all nodes support a higher version.
         match api {
-            ApiKeys::Vote | ApiKeys::UpdateFeatures if self.0 < 22 => 1,
-            ApiKeys::AlterPartitionReassignments if self.0 < 26 => 0,
-            ApiKeys::Fetch if self.0 < 27 => 17,
-            ApiKeys::WriteTxnMarkers if self.0 < 28 => 1,
-            ApiKeys::AddRaftVoter if self.0 < 28 => 0,
-            ApiKeys::BrokerHeartbeat if self.0 < 30 => 1,
+            ApiKey::Vote | ApiKey::UpdateFeatures if self.0 < 22 => 1,
+            ApiKey::AlterPartitionReassignments if self.0 < 26 => 0,
+            ApiKey::Fetch if self.0 < 27 => 17,
+            ApiKey::WriteTxnMarkers if self.0 < 28 => 1,
+            ApiKey::AddRaftVoter if self.0 < 28 => 0,
+            ApiKey::BrokerHeartbeat if self.0 < 30 => 1,
             _ => latest,
         }
     }
@@ -230,15 +228,15 @@ mod tests {
             find(METADATA_VERSION).map(|feature| feature.max),
             Some(MetadataVersion::LATEST.0)
         );
-        assert!(FEATURES.is_sorted_by_key(|feature| feature.name));
+        assert!(SUPPORTED_FEATURES.is_sorted_by_key(|feature| feature.name));
     }
     /// Otherwise a new version in a schema would break rolling upgrades.
     #[test]
     fn nodes_send_only_versions_of_kafka_4_4_at_its_metadata_version() {
         let level = MetadataVersion::from_name("4.4").unwrap();
         let vectors = ottla_fixtures::messages::vectors();
-        let is_sent = |api: &ApiKeys| api.on_controller() || *api == ApiKeys::WriteTxnMarkers;
-        for api in ottla_protocol::ApiKey::all().map(|key| key.api()).filter(is_sent) {
+        let is_sent = |api: &ApiKey| api.on_controller() || *api == ApiKey::WriteTxnMarkers;
+        for api in ottla_protocol::ApiKey::all().filter(is_sent) {
             let (name, sent) =
                 (format!("{api}Request"), level.api_version(api, *api.versions().end()));
             assert!(
@@ -252,7 +250,7 @@ mod tests {
     fn request_versions_follow_the_metadata_version() {
         // The metadata.version levels of Kafka 3.9, 4.0, 4.1 and 4.4.
         let known = [21, 25, 27, 33].map(MetadataVersion).map(|level| {
-            [ApiKeys::Vote, ApiKeys::Fetch, ApiKeys::WriteTxnMarkers, ApiKeys::Metadata]
+            [ApiKey::Vote, ApiKey::Fetch, ApiKey::WriteTxnMarkers, ApiKey::Metadata]
                 .map(|api| level.api_version(api, 99))
         });
         assert_eq!(known, [[1, 17, 1, 99], [99, 17, 1, 99], [99, 99, 1, 99], [99; 4]]);

@@ -16,7 +16,6 @@ pub mod batch;
 pub mod bootstrap;
 mod command;
 mod commands;
-mod compat;
 mod configs;
 mod controller;
 mod damaged_replicas;
@@ -54,9 +53,6 @@ mod unreadable_replicas;
 
 pub use command::{CommandContext, ControllerError, MutationQuota, QuotaExceeded};
 pub use commands::fence_duplicates;
-pub use compat::Difference;
-pub use compat::controller::{ApiError, Command, HealingStep, Outcome, OutgoingCommand, Response};
-pub use compat::records::{VersionedRecord, credential_record, record_name};
 pub use configs::effective_broker;
 pub use controller::{Controller, ControllerConfig};
 pub use damaged_replicas::DamagedReplicas;
@@ -94,5 +90,5 @@ pub use {
     healing::{HealingResult, PlanningMode},
     image::MetadataDelta,
     image::convert::acl_record,
-    record::VersionedMessage,
+    record::VersionedRecord,
 };

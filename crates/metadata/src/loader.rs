@@ -1,7 +1,7 @@
 //! Applies batches of the metadata log, like Kafka's `MetadataBatchLoader`. The records of a
 //! metadata transaction (KIP-868) stay invisible until it ends.
 
-use ottla_protocol::MetadataMessage;
+use ottla_protocol::MetadataRecord;
 
 use crate::image::{Image, Provenance, ReplayError};
 
@@ -33,7 +33,7 @@ impl Loader {
     pub fn replay_batch<'a>(
         &mut self,
         at: Provenance,
-        records: impl IntoIterator<Item = &'a MetadataMessage>,
+        records: impl IntoIterator<Item = &'a MetadataRecord>,
     ) -> Result<(), ReplayError> {
         for record in records {
             self.apply(record)?;
@@ -65,17 +65,15 @@ impl Loader {
         self.before.is_some()
     }
 
-    fn apply(&mut self, record: &MetadataMessage) -> Result<(), ReplayError> {
+    fn apply(&mut self, record: &MetadataRecord) -> Result<(), ReplayError> {
         match (record, self.before.take()) {
-            (MetadataMessage::BeginTransaction(_), None) => {
-                self.before = Some(self.working.clone())
-            }
-            (MetadataMessage::EndTransaction(_), Some(_)) => {}
-            (MetadataMessage::AbortTransaction(_), Some(before)) => self.working = before,
+            (MetadataRecord::BeginTransaction(_), None) => self.before = Some(self.working.clone()),
+            (MetadataRecord::EndTransaction(_), Some(_)) => {}
+            (MetadataRecord::AbortTransaction(_), Some(before)) => self.working = before,
             (
-                MetadataMessage::BeginTransaction(_)
-                | MetadataMessage::EndTransaction(_)
-                | MetadataMessage::AbortTransaction(_),
+                MetadataRecord::BeginTransaction(_)
+                | MetadataRecord::EndTransaction(_)
+                | MetadataRecord::AbortTransaction(_),
                 before,
             ) => {
                 self.before = before;

@@ -9,7 +9,7 @@ use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 
 use crate::image::{ConfigResource, Image, PartitionImage};
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 pub(crate) const KEY: &str = "ottla.recovery.history";
 /// Together with [`RecoveryHistory::KEPT_TOPICS_MAX`], keeps the value below 32 KiB.
@@ -74,7 +74,7 @@ impl RecoveryHistory {
 
     /// Builds the ConfigRecord that stores this history.
     #[must_use]
-    pub fn to_record(&self) -> VersionedMessage {
+    pub fn to_record(&self) -> VersionedRecord {
         let plans = self.recoveries.iter().rev().take(RECOVERIES_MAX).rev().map(|recovery| {
             let PastRecovery { id, leader_epoch, first_producer_id, start, source: (epoch, end), continues } = recovery;
 format!("plan:{id:016x}:{leader_epoch}:{first_producer_id}:{start}:{epoch}:{end}:{continues}")

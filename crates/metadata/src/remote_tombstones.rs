@@ -8,12 +8,11 @@
 use std::collections::BTreeMap;
 
 use ottla_config::{Settings, enables_tiering};
-use ottla_protocol::MetadataMessage;
-use ottla_protocol::Uuid;
 use ottla_protocol::ids::Timestamp;
+use ottla_protocol::{MetadataRecord, Uuid};
 
 use crate::image::{ConfigResource, Image};
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 pub(crate) const KEY: &str = "ottla.remote.storage.tombstones";
 const ENABLE: &str = "remote.storage.enable";
@@ -51,7 +50,7 @@ impl RemoteTombstone {
 }
 
 /// Adds the tombstones for the topics that `records` delete or whose tiering they disable.
-pub(crate) fn append(image: &Image, records: &mut Vec<VersionedMessage>, now: Timestamp) {
+pub(crate) fn append(image: &Image, records: &mut Vec<VersionedRecord>, now: Timestamp) {
     let mut added: BTreeMap<_, _> =
         records.iter().filter_map(|it| released(image, &it.record, now)).collect();
     if added.is_empty() {
@@ -87,12 +86,12 @@ fn entries(image: &Image) -> impl Iterator<Item = (Uuid, RemoteTombstone)> {
 
 fn released(
     image: &Image,
-    record: &MetadataMessage,
+    record: &MetadataRecord,
     now: Timestamp,
 ) -> Option<(Uuid, RemoteTombstone)> {
     match record {
-        MetadataMessage::RemoveTopic(removed) => Some((removed.topic_id, RemoteTombstone::Deleted)),
-        MetadataMessage::Config(set)
+        MetadataRecord::RemoveTopic(removed) => Some((removed.topic_id, RemoteTombstone::Deleted)),
+        MetadataRecord::Config(set)
             if set.resource_type == ConfigResource::TOPIC && set.name == ENABLE =>
         {
             let before = image.config(&ConfigResource::topic(&set.resource_name))?;

@@ -2,13 +2,12 @@
 //! caller adds the batch framing and the snapshot's header and footer.
 
 use ottla_protocol::messages as m;
-use ottla_protocol::{MetadataMessage, Uuid};
+use ottla_protocol::{MetadataRecord, Uuid};
 
-pub use crate::compat::records::{image_records, read_image, write_image};
 use crate::features::METADATA_VERSION;
 use crate::image::convert::{acl_record, text};
 use crate::image::{Image, Provenance, ReplayError};
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 /// Passes every record of the image to `sink` in a valid replay order, features first.
 ///
@@ -18,7 +17,7 @@ use crate::record::VersionedMessage;
 #[doc(hidden)]
 pub fn for_each_record<E>(
     image: &Image,
-    mut sink: impl FnMut(VersionedMessage) -> Result<(), E>,
+    mut sink: impl FnMut(VersionedRecord) -> Result<(), E>,
 ) -> Result<(), E> {
     write_features(image, &mut sink)?;
     write_nodes(image, &mut sink)?;
@@ -30,7 +29,7 @@ pub fn for_each_record<E>(
 /// Collects the records of [`for_each_record`] in a list, for small images and tests.
 #[must_use]
 #[doc(hidden)]
-pub fn to_records(image: &Image) -> Vec<VersionedMessage> {
+pub fn to_records(image: &Image) -> Vec<VersionedRecord> {
     let mut records = Vec::new();
     let all: Result<(), std::convert::Infallible> = for_each_record(image, |record| {
         records.push(record);
@@ -49,7 +48,7 @@ pub fn to_records(image: &Image) -> Vec<VersionedMessage> {
 #[doc(hidden)]
 pub fn from_records<'a>(
     at: Provenance,
-    records: impl IntoIterator<Item = &'a MetadataMessage>,
+    records: impl IntoIterator<Item = &'a MetadataRecord>,
 ) -> Result<Image, ReplayError> {
     let mut image = Image::default();
     for record in records {
@@ -62,11 +61,11 @@ pub fn from_records<'a>(
 /// Writes the feature levels. metadata.version comes first, because later records depend on it.
 fn write_features<E>(
     image: &Image,
-    sink: &mut impl FnMut(VersionedMessage) -> Result<(), E>,
+    sink: &mut impl FnMut(VersionedRecord) -> Result<(), E>,
 ) -> Result<(), E> {
     let record = |(name, level): (&str, i16)| {
         let name = text(name);
-        VersionedMessage::v0(m::FeatureLevelRecord {
+        VersionedRecord::v0(m::FeatureLevelRecord {
             name,
             feature_level: level,
             ..Default::default()
@@ -79,17 +78,17 @@ fn write_features<E>(
 
 fn write_nodes<E>(
     image: &Image,
-    sink: &mut impl FnMut(VersionedMessage) -> Result<(), E>,
+    sink: &mut impl FnMut(VersionedRecord) -> Result<(), E>,
 ) -> Result<(), E> {
     let version = image.metadata_version();
     for controller in image.controllers() {
-        sink(VersionedMessage::v0(controller.to_record()))?;
+        sink(VersionedRecord::v0(controller.to_record()))?;
     }
     for broker in image.brokers() {
-        sink(VersionedMessage::new(broker.to_record(version), version.register_broker_record()))?;
+        sink(VersionedRecord::new(broker.to_record(version), version.register_broker_record()))?;
     }
     if let Some(block) = image.producer_id_block() {
-        sink(VersionedMessage::v0(m::ProducerIdsRecord {
+        sink(VersionedRecord::v0(m::ProducerIdsRecord {
             broker_id: block.broker.0,
             broker_epoch: block.broker_epoch,
             next_producer_id: block.next,
@@ -98,32 +97,32 @@ fn write_nodes<E>(
     }
     if let Some(state) = image.zk_migration_state() {
         let record = m::ZkMigrationStateRecord { zk_migration_state: state, ..Default::default() };
-        sink(VersionedMessage::v0(record))?;
+        sink(VersionedRecord::v0(record))?;
     }
     Ok(())
 }
 
 fn write_topics<E>(
     image: &Image,
-    sink: &mut impl FnMut(VersionedMessage) -> Result<(), E>,
+    sink: &mut impl FnMut(VersionedRecord) -> Result<(), E>,
 ) -> Result<(), E> {
     let version = image.metadata_version().partition_record();
     for topic in image.topics() {
         sink(topic_record(&topic.name, topic.id))?;
         for (index, partition) in topic.partitions() {
-            sink(VersionedMessage::new(partition.to_record(topic.id, index, version), version))?;
+            sink(VersionedRecord::new(partition.to_record(topic.id, index, version), version))?;
         }
     }
     Ok(())
 }
 
-pub(crate) fn topic_record(name: &str, topic_id: Uuid) -> VersionedMessage {
-    VersionedMessage::v0(m::TopicRecord { name: text(name), topic_id, ..Default::default() })
+pub(crate) fn topic_record(name: &str, topic_id: Uuid) -> VersionedRecord {
+    VersionedRecord::v0(m::TopicRecord { name: text(name), topic_id, ..Default::default() })
 }
 
 fn write_configs<E>(
     image: &Image,
-    sink: &mut impl FnMut(VersionedMessage) -> Result<(), E>,
+    sink: &mut impl FnMut(VersionedRecord) -> Result<(), E>,
 ) -> Result<(), E> {
     for (resource, map) in image.configs() {
         for (key, value) in map {
@@ -132,7 +131,7 @@ fn write_configs<E>(
     }
     for (entity, quotas) in image.quotas() {
         for (key, value) in quotas {
-            sink(VersionedMessage::v0(entity.to_record(key, Some(*value))))?;
+            sink(VersionedRecord::v0(entity.to_record(key, Some(*value))))?;
         }
     }
     Ok(())
@@ -140,16 +139,16 @@ fn write_configs<E>(
 
 fn write_security<E>(
     image: &Image,
-    sink: &mut impl FnMut(VersionedMessage) -> Result<(), E>,
+    sink: &mut impl FnMut(VersionedRecord) -> Result<(), E>,
 ) -> Result<(), E> {
     for acl in image.rules().iter() {
-        sink(VersionedMessage::v0(acl_record(acl)))?;
+        sink(VersionedRecord::v0(acl_record(acl)))?;
     }
     for (mechanism, user, credential) in image.scram_credentials() {
-        sink(VersionedMessage::v0(credential.to_record(mechanism, user)))?;
+        sink(VersionedRecord::v0(credential.to_record(mechanism, user)))?;
     }
     for (id, token) in image.delegation_tokens() {
-        sink(VersionedMessage::v0(token.to_record(id)))?;
+        sink(VersionedRecord::v0(token.to_record(id)))?;
     }
     Ok(())
 }

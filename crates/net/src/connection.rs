@@ -121,13 +121,6 @@ pub trait Connection: Send + 'static {
     /// passes, because it could not be served earlier. That saves one wake-up per frame for a client that
     /// usually has its next request in flight.
     fn defers_read(&self) -> bool {
-        #[allow(deprecated, reason = "implementations of the old name keep working")]
-        self.rests()
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use defers_read")]
-    fn rests(&self) -> bool {
         false
     }
 

@@ -7,7 +7,7 @@ include!(concat!(env!("OUT_DIR"), "/api_keys.rs"));
 
 /// The facts of one API, from the schema of its request.
 struct ApiRow {
-    api: ApiKeys,
+    api: ApiKey,
     key: i16,
     name: &'static str,
     min: i16,
@@ -18,7 +18,7 @@ struct ApiRow {
     latest_unstable: bool,
 }
 
-impl ApiKeys {
+impl ApiKey {
     /// The number of variants, each of which is below it when cast to `usize`.
     #[doc(hidden)]
     pub const COUNT: usize = ROWS.len();
@@ -93,7 +93,7 @@ impl ApiKeys {
     }
 }
 
-impl fmt::Display for ApiKeys {
+impl fmt::Display for ApiKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }

@@ -3,9 +3,8 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use crate::ApiKeys;
+use crate::ApiKey;
 use crate::codec::{ApiRequest, DecodeError, Decoder, EncodeError, Encoded, Encoder, Message};
-pub use crate::compat::{RequestFrame, encode_response};
 use crate::messages::{RequestHeader, ResponseHeader};
 
 /// Most tagged fields of a request header. Kafka defines none.
@@ -14,9 +13,9 @@ const HEADER_TAGS_MAX: usize = 1000;
 /// A request whose header is read and whose body is not.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-pub struct ReceivedRequest {
+pub struct RequestFrame {
     /// The API.
-    pub key: ApiKeys,
+    pub key: ApiKey,
     /// The version of the request, not checked: ApiVersions is answered in any.
     pub version: i16,
     /// The whole header.
@@ -36,7 +35,7 @@ pub enum FrameError {
     UnknownApiKey(i16),
 }
 
-impl ReceivedRequest {
+impl RequestFrame {
     /// Reads the header of a frame (without its four-byte size).
     ///
     /// # Errors
@@ -47,7 +46,7 @@ impl ReceivedRequest {
         let number = body.i16("RequestApiKey")?;
         let version = body.i16("RequestApiVersion")?;
         body.rewind();
-        let key = ApiKeys::from_key(number).ok_or(FrameError::UnknownApiKey(number))?;
+        let key = ApiKey::from_key(number).ok_or(FrameError::UnknownApiKey(number))?;
         body.limit_items(HEADER_TAGS_MAX);
         let header = RequestHeader::decode(&mut body, key.request_header_version(version))?;
         body.limit_items(usize::MAX);
@@ -68,8 +67,8 @@ impl ReceivedRequest {
 ///
 /// # Errors
 /// The body has no form in this version.
-pub fn response_frame<M: Message>(
-    key: ApiKeys,
+pub fn encode_response<M: Message>(
+    key: ApiKey,
     version: i16,
     correlation_id: i32,
     body: &M,

@@ -6,7 +6,7 @@
 //! - [`codec`]: the traits and functions that turn messages into bytes and back.
 //! - [`frame`]: requests and responses with their headers.
 //! - [`log_record`]: records of the internal logs in their envelopes.
-//! - [`ApiKeys`] and [`ErrorCode`]: the numbers of APIs and errors.
+//! - [`ApiKey`] and [`ErrorCode`]: the numbers of APIs and errors.
 
 mod api_key;
 #[doc(hidden)]
@@ -14,7 +14,6 @@ pub mod append_condition;
 #[doc(hidden)]
 pub mod backoff;
 pub mod codec;
-mod compat;
 mod error_code;
 pub mod frame;
 pub mod ids;
@@ -27,13 +26,10 @@ pub mod private_tags;
 pub mod records;
 mod uuid;
 
-pub use api_key::ApiKeys;
+pub use api_key::ApiKey;
 pub use bytestring::ByteString;
 pub use codec::Records;
-pub use compat::ApiKey;
 pub use error_code::ErrorCode;
-#[doc(hidden)]
-pub use log_record::MetadataMessage;
 pub use log_record::MetadataRecord;
 pub use records::{crc32c, crc32c_append, crc32c_combine};
 pub use uuid::{InvalidUuid, Uuid};

@@ -36,46 +36,41 @@ pub enum RecordError {
 
 const METADATA_FRAME: u32 = 1;
 
-macro_rules! metadata_log {
-    ($record:ident) => {
-        impl $record {
-            /// Reads a value of the metadata log: the record and its version.
-            ///
-            /// # Errors
-            /// The type or version is unknown, or the bytes are malformed or go on after the record.
-            pub fn decode(value: Bytes) -> Result<(Self, i16), RecordError> {
-                let mut d = Decoder::new(value);
-                d.set_message("MetadataRecord");
-                let frame = d.uvarint("(frame version)")?;
-                if frame != METADATA_FRAME {
-                    return Err(RecordError::UnknownFrame(frame));
-                }
-                let number = d.uvarint("(type)")?;
-                let version = i16::try_from(d.uvarint("(version)")?).unwrap_or(i16::MAX);
-                let unknown = || RecordError::UnknownType { record_type: number.into() };
-                let record_type = i16::try_from(number).map_err(|_| unknown())?;
-                let record =
-                    Self::decode_body(record_type, &mut d, version)?.ok_or_else(unknown)?;
-                d.finish()?;
-                Ok((record, version))
-            }
-
-            /// Writes a value of the metadata log.
-            ///
-            /// # Errors
-            /// The record has no form in this version.
-            pub fn encode(&self, version: i16) -> Result<Bytes, EncodeError> {
-                let (record_type, _) = self.type_and_versions();
-                let encoded = Encoder::run(&|e| {
-                    e.uvarint(METADATA_FRAME);
-                    e.uvarint(record_type as u32);
-                    e.uvarint(version as u32);
-                    self.encode_body(e, version)
-                })?;
-                Ok(encoded.bytes)
-            }
+impl MetadataRecord {
+    /// Reads a value of the metadata log: the record and its version.
+    ///
+    /// # Errors
+    /// The type or version is unknown, or the bytes are malformed or go on after the record.
+    pub fn decode(value: Bytes) -> Result<(Self, i16), RecordError> {
+        let mut d = Decoder::new(value);
+        d.set_message("MetadataRecord");
+        let frame = d.uvarint("(frame version)")?;
+        if frame != METADATA_FRAME {
+            return Err(RecordError::UnknownFrame(frame));
         }
-    };
+        let number = d.uvarint("(type)")?;
+        let version = i16::try_from(d.uvarint("(version)")?).unwrap_or(i16::MAX);
+        let unknown = || RecordError::UnknownType { record_type: number.into() };
+        let record_type = i16::try_from(number).map_err(|_| unknown())?;
+        let record = Self::decode_body(record_type, &mut d, version)?.ok_or_else(unknown)?;
+        d.finish()?;
+        Ok((record, version))
+    }
+
+    /// Writes a value of the metadata log.
+    ///
+    /// # Errors
+    /// The record has no form in this version.
+    pub fn encode(&self, version: i16) -> Result<Bytes, EncodeError> {
+        let (record_type, _) = self.type_and_versions();
+        let encoded = Encoder::run(&|e| {
+            e.uvarint(METADATA_FRAME);
+            e.uvarint(record_type as u32);
+            e.uvarint(version as u32);
+            self.encode_body(e, version)
+        })?;
+        Ok(encoded.bytes)
+    }
 }
 
 macro_rules! coordinator_log {
@@ -139,16 +134,9 @@ macro_rules! coordinator_log {
 /// Every key has exactly this version; a change would be a new type.
 const KEY_VERSION: i16 = 0;
 
-metadata_log!(MetadataMessage);
 coordinator_log!(GroupRecordKey, GroupRecordValue);
 coordinator_log!(TransactionRecordKey, TransactionRecordValue);
 coordinator_log!(ShareRecordKey, ShareRecordValue);
-
-// The released enums report a later record type as unknown.
-metadata_log!(MetadataRecord);
-coordinator_log!(ConsumerOffsetsKey, ConsumerOffsetsValue);
-coordinator_log!(TransactionStateKey, TransactionStateValue);
-coordinator_log!(ShareGroupStateKey, ShareGroupStateValue);
 
 /// The type number in front of a coordinator log's key, known or not.
 ///

@@ -30,18 +30,11 @@ mod prelude {
     pub(super) use bytestring::ByteString;
 
     pub(super) use crate::codec::{
-        DecodeError, Decoder, Element, EncodeError, Encoder, Inspect, Inspector, LogRecord,
-        Message, Records, Request, UnknownTaggedFields,
+        ApiRequest, DecodeError, Decoder, Element, EncodeError, Encoder, Inspect, Inspector,
+        LogRecord, Message, Records, UnknownTaggedFields,
     };
     pub(super) use crate::{ApiKey, Uuid};
 }
 
 include!(concat!(env!("OUT_DIR"), "/messages.rs"));
 include!(concat!(env!("OUT_DIR"), "/every_message.rs"));
-#[cfg(not(test))]
-include!(concat!(env!("OUT_DIR"), "/later_fields.rs"));
-#[cfg(test)]
-include!(concat!(env!("OUT_DIR"), "/later_fields_test.rs"));
-
-#[cfg(test)]
-mod tests;

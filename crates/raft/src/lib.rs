@@ -36,7 +36,6 @@
 //! 10. Pass [`Input::Tick`] no later than [`Quorum::next_deadline`].
 
 mod action;
-mod compat;
 mod control;
 mod disk;
 mod election;
@@ -55,7 +54,6 @@ mod voters;
 pub use action::{
     Action, Append, ControlBatch, Ids, Input, RaftError, ResignReason, Start, VoterSource,
 };
-pub use compat::*;
 pub use control::{
     ControlError, ControlPlace, ControlRecord, decode_control, encode_control, snapshot_header,
 };

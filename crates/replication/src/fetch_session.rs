@@ -309,12 +309,7 @@ impl Fetcher {
 
     /// Handles a response's session id and top-level error. Returns whether its partitions must be processed.
     /// If so, fetching pauses until [`Fetcher::on_processed`]: an earlier fetch would get the same records again.
-    pub(crate) fn on_response(
-        &mut self,
-        session_id: i32,
-        error: ErrorCode,
-        now: Monotonic,
-    ) -> bool {
+    pub fn on_response(&mut self, session_id: i32, error: ErrorCode, now: Monotonic) -> bool {
         if error != ErrorCode::None {
             let session_only = matches!(
                 error,
@@ -342,7 +337,7 @@ impl Fetcher {
     }
 
     /// Allows the next request, once every partition of the response has been processed.
-    pub(crate) fn on_processed(&mut self) {
+    pub fn on_processed(&mut self) {
         self.in_flight = false;
     }
 

@@ -6,7 +6,6 @@
 //! - [`Fetcher`]: a follower's incremental fetch session with one leader (KIP-227, KIP-595).
 //! - [`Pace`]: how long a leader delays a follower's fetch response to coalesce small batches.
 
-mod compat;
 mod directory_failures;
 mod fetch_delay;
 mod fetch_session;
@@ -20,14 +19,12 @@ mod partitions;
 mod throttle;
 mod unreadable_followers;
 
-pub use compat::{FetchFound, FetchWish, FitReplica, IsrWish, ReplicaJob};
-pub use compat::{alter_partition, partition_errors};
 pub use fetch_delay::Followers;
-pub use fetch_session::{FetchPlan, Fetcher, FollowerStep, PartitionKey};
-use fetch_session::{FetchPosition, PartitionResponse};
+pub use fetch_session::{
+    FetchPlan, FetchPosition, Fetcher, FollowerStep, PartitionKey, PartitionResponse,
+};
 pub use follower_fetch::{Fetched, RemoteBoundary, RemoteLogs};
-use isr::IsrProposal;
-pub use isr::{FollowerFetch, IsrMember, Leader, LeaderState};
+pub use isr::{FollowerFetch, IsrMember, IsrProposal, Leader, LeaderState, ProgressCheck};
 #[doc(hidden)]
 pub use isr::{IdleFetches, SessionTime, alter_partition_command, alter_partition_errors};
 pub use manager::{LocalLogs, ReplicaManager, STALLED_FETCH_BYTES};

@@ -78,7 +78,7 @@ pub struct ReplicaManager {
 impl ReplicaManager {
     /// Creates a manager. It fetches nothing until [`ReplicaManager::on_topics_changed`] is called.
     #[doc(hidden)]
-    pub fn with_scheduler(
+    pub fn new(
         runtime: Arc<dyn Scheduler<ReplicationJob>>,
         cache: Arc<MetadataCache>,
         peers: PeerClient<Self>,

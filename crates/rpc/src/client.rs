@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use ottla_protocol::codec::{ApiRequest, EncodeError, Request};
+use ottla_protocol::codec::{ApiRequest, EncodeError};
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::BrokerId;
 use ottla_raft::Address;
@@ -159,32 +159,6 @@ pub trait Sender: Sized + 'static {
             this.peers().liveness.on_response(to, &response);
             then(this, response.ok());
         });
-    }
-
-    /// [`Sender::call_address`] for an API of Kafka 4.4.
-    fn send_request<R: Request>(
-        &self,
-        route: impl Into<Route>,
-        to: Address,
-        version: i16,
-        request: &R,
-        timeout: Duration,
-        then: impl FnOnce(&Self, Result<R::Response, CallError>) + Send + 'static,
-    ) {
-        self.call_address(route, to, version, request, timeout, then);
-    }
-
-    /// [`Sender::call_broker`] for an API of Kafka 4.4.
-    fn send_to_broker<R: Request>(
-        &self,
-        route: impl Into<Route>,
-        to: BrokerId,
-        version: i16,
-        request: &R,
-        timeout: Duration,
-        then: impl FnOnce(&Self, Option<R::Response>) + Send + 'static,
-    ) {
-        self.call_broker(route, to, version, request, timeout, then);
     }
 }
 

@@ -10,7 +10,7 @@ use ottla_config::{BrokerConfig, keys};
 use ottla_locks::Mutex;
 use ottla_metadata::{ControllerCommand, ControllerResponse};
 use ottla_protocol::ids::{Monotonic, Now};
-use ottla_protocol::{ApiKeys, ErrorCode};
+use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_raft::Address;
 use ottla_runtime::wait::Promise;
 use ottla_runtime::{MetadataCache, Runtime};
@@ -32,23 +32,9 @@ pub type ControllerReply = Result<ControllerResponse, ErrorCode>;
 
 /// Submits a node's own commands to the active controller, on this node or another.
 pub trait ControllerClient: Send + Sync {
-    /// Submits a command. The promise completes once its records are committed. The default serves
-    /// implementations that have only the released method.
-    #[doc(hidden)]
-    fn submit_command(
-        &self,
-        now: Now,
-        command: ControllerCommand,
-    ) -> Arc<Promise<ControllerReply>> {
-        crate::compat::submit_as_released(self, now, command)
-    }
-
-    /// Submits a command of Kafka 4.4. The promise completes once its records are committed.
-    fn send_command(
-        &self,
-        now: Now,
-        command: ottla_metadata::Command,
-    ) -> Arc<Promise<crate::CommandResult>>;
+    /// Submits a command. The promise completes once its records are committed.
+    fn submit_command(&self, now: Now, command: ControllerCommand)
+    -> Arc<Promise<ControllerReply>>;
 }
 
 /// The classes of requests to the controller. Each has its own connection, so no class delays another.
@@ -164,7 +150,7 @@ impl ControllerChannel {
     /// with the unwrapped response.
     pub fn forward_request(
         &self,
-        key: ApiKeys,
+        key: ApiKey,
         frame: Bytes,
         deadline: Monotonic,
     ) -> Arc<Promise<Result<Bytes, ErrorCode>>> {
@@ -179,9 +165,9 @@ impl ControllerChannel {
             is_final
         };
         let class = match key {
-            ApiKeys::AddRaftVoter | ApiKeys::RemoveRaftVoter => RequestClass::VoterChange,
+            ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter => RequestClass::VoterChange,
             // These APIs forward only the CreateTopics requests that they cause.
-            ApiKeys::Metadata | ApiKeys::StreamsGroupHeartbeat => RequestClass::TopicCreation,
+            ApiKey::Metadata | ApiKey::StreamsGroupHeartbeat => RequestClass::TopicCreation,
             _ => RequestClass::Forwarded,
         };
         self.enqueue(class, frame, deadline, Box::new(handler));

@@ -6,7 +6,6 @@
 
 mod checks;
 mod client;
-mod compat;
 mod controller;
 mod envelope;
 mod liveness;
@@ -17,7 +16,8 @@ pub use client::{
     CallError, Channel, OnResponse, PeerClient, Route, Sender, TrafficClass, Transport,
     broker_address,
 };
-pub use compat::CommandResult;
+#[doc(hidden)]
+pub use controller::ControllerReply;
 pub use controller::{ControllerChannel, ControllerClient, FORWARD_TIMEOUT};
 pub use envelope::ForwardedClient;
 pub use liveness::BrokerLiveness;
@@ -25,8 +25,3 @@ pub use ottla_raft::Address;
 pub use probe::Probe;
 #[doc(hidden)]
 pub use purpose::RequestPurpose;
-#[doc(hidden)]
-pub use {
-    compat::{completing, released_promise},
-    controller::ControllerReply,
-};

@@ -5,7 +5,6 @@
 //! - [`wait`]: parked requests and promises.
 
 mod cache;
-mod compat;
 mod counter;
 mod freshness;
 mod log_limit;

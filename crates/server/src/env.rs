@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_broker::clients::quotas::IpRates;
-use ottla_broker::jobs::{BrokerJob, Job};
+use ottla_broker::jobs::Job;
 use ottla_broker::observability::audit::{AuditEvent, Forwarder};
 use ottla_broker::{Broker, Call, Env, MemoryPlan};
 use ottla_config::BrokerConfig;
@@ -214,10 +214,6 @@ impl Env for RealEnv {
     }
 
     fn submit(&self, job: Job) {
-        self.submit_job(job.into());
-    }
-
-    fn submit_job(&self, job: BrokerJob) {
         self.job_queues.submit(job);
     }
 
@@ -241,12 +237,8 @@ impl Env for RealEnv {
         ottla_net::run_blocking(work);
     }
 
-    fn audit(&self, event: &AuditEvent<'_>) {
-        self.audit.record(event, None);
-    }
-
-    fn audit_forwarded(&self, event: &AuditEvent<'_>, forwarder: &Forwarder) {
-        self.audit.record(event, Some(forwarder));
+    fn audit(&self, event: &AuditEvent<'_>, forwarder: Option<&Forwarder>) {
+        self.audit.record(event, forwarder);
     }
 
     fn disk_stall(&self, log_dir: &Path) -> Duration {

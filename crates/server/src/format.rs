@@ -12,7 +12,7 @@ use ottla_config::BrokerConfig;
 use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, write_batches};
 use ottla_metadata::bootstrap::feature_records;
 use ottla_metadata::features::{KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
-use ottla_metadata::{VersionedMessage, acl_record, scram_record};
+use ottla_metadata::{VersionedRecord, acl_record, scram_record};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, Timestamp};
 use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
@@ -216,7 +216,7 @@ fn bootstrap(
     }
     let mut records = feature_records(&levels);
     records.extend(format.credentials.iter().map(scram_record));
-    records.extend(acls.iter().map(|acl| VersionedMessage::v0(acl_record(acl))));
+    records.extend(acls.iter().map(|acl| VersionedRecord::v0(acl_record(acl))));
     snapshot(voters, &records, now).map_err(StartError::Format)
 }
 
@@ -261,7 +261,7 @@ fn standalone_voter(
 /// Encodes a snapshot: the header and voters, then `records`, then the footer.
 fn snapshot(
     voters: Option<&VoterSet>,
-    records: &[VersionedMessage],
+    records: &[VersionedRecord],
     timestamp: Timestamp,
 ) -> Result<Vec<u8>, String> {
     let epoch = LeaderEpoch(0);

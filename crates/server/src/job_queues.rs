@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use ottla_broker::Broker;
 use ottla_broker::coordinator::group::OFFSETS_TOPIC;
-use ottla_broker::jobs::{BrokerJob, JobKind, JobQueue, JobSequence};
+use ottla_broker::jobs::{Job, JobKind, JobQueue, JobSequence};
 use ottla_config::keys;
 use ottla_protocol::Uuid;
 
@@ -49,7 +49,7 @@ thread_local! {
     /// Whether this thread appends small replica fetch responses itself instead of queueing them.
     static REPLICATES_INLINE: Cell<bool> = const { Cell::new(false) };
     /// The jobs that this thread will run once its current request handler returns; `None` outside a handler.
-    static AFTER_REQUEST: RefCell<Option<Vec<(BrokerJob, FailStop)>>> = const { RefCell::new(None) };
+    static AFTER_REQUEST: RefCell<Option<Vec<(Job, FailStop)>>> = const { RefCell::new(None) };
 }
 
 /// Whether the calling thread may be publishing metadata, which all log directories wait for.
@@ -91,7 +91,7 @@ pub(crate) struct JobQueues {
     reports: JobPool,
 }
 
-type JobPool = Arc<Pool<JobSequence, Group, BrokerJob>>;
+type JobPool = Arc<Pool<JobSequence, Group, Job>>;
 
 /// The jobs of a pool that share a limit on threads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -134,7 +134,7 @@ impl JobQueues {
         let broker = Arc::downgrade(broker);
         if self.broker.set(Weak::clone(&broker)).is_ok() {
             let fail_stop = self.fail_stop.clone();
-            let runner = Arc::new(move |job: BrokerJob| {
+            let runner = Arc::new(move |job: Job| {
                 IS_METADATA_THREAD.set(job.queue() == JobQueue::Metadata);
                 if let Some(broker) = broker.upgrade() {
                     run(&broker, job, &fail_stop);
@@ -145,7 +145,7 @@ impl JobQueues {
     }
 
     /// Queues a job, or runs it on the calling thread where that is cheaper.
-    pub(crate) fn submit(&self, job: BrokerJob) {
+    pub(crate) fn submit(&self, job: Job) {
         if REPLICATES_INLINE.get()
             && let JobKind::Replicate(fetched) = job.kind()
             && fetched.bytes().is_some_and(|bytes| bytes <= INLINE_BYTES)
@@ -179,7 +179,7 @@ impl JobQueues {
         self.all().into_iter().for_each(|pool| pool.join());
     }
 
-    fn placement(&self, job: &BrokerJob) -> Placement<JobSequence, Group> {
+    fn placement(&self, job: &Job) -> Placement<JobSequence, Group> {
         let (group, limit) = match (job.kind(), job.directory()) {
             // These may have a sequence per partition, so they need a limit even without a directory.
             (JobKind::Tiered, dir) => {
@@ -212,7 +212,7 @@ impl JobQueues {
 }
 
 /// Runs `job`, or drops it if the node has halted.
-fn run(broker: &Broker, job: BrokerJob, fail_stop: &FailStop) {
+fn run(broker: &Broker, job: Job, fail_stop: &FailStop) {
     if fail_stop.has_ended() {
         return;
     }

@@ -28,7 +28,7 @@ use ottla_broker::clients::quotas::{Quota, Usage};
 use ottla_broker::observability::metrics::TopicCounts;
 use ottla_lag::Detail;
 use ottla_metadata::Image;
-use ottla_protocol::ApiKeys;
+use ottla_protocol::ApiKey;
 use ottla_protocol::ids::Timestamp;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
@@ -148,8 +148,8 @@ fn traffic(page: &mut Page, broker: &Broker) {
     family(declared::BYTES_OUT, metrics.bytes_out.get(), |c| c.bytes_out);
     family(declared::FAILED_PRODUCE_REQUESTS, metrics.failed_produce.get(), |c| c.failed_produce);
     family(declared::FAILED_FETCH_REQUESTS, metrics.failed_fetch.get(), |c| c.failed_fetch);
-    family(declared::PRODUCE_REQUESTS, requests(ApiKeys::Produce), |c| c.produce);
-    family(declared::FETCH_REQUESTS, requests(ApiKeys::Fetch), |c| c.fetch);
+    family(declared::PRODUCE_REQUESTS, requests(ApiKey::Produce), |c| c.produce);
+    family(declared::FETCH_REQUESTS, requests(ApiKey::Fetch), |c| c.fetch);
     let omitted = topics.len().saturating_sub(TOPICS_MAX);
     page.single(declared::TOPICS_NOT_SHOWN, omitted);
 }

@@ -12,7 +12,6 @@ mod append;
 pub mod checkpoint;
 mod clean;
 mod cold;
-mod compat;
 mod config;
 pub mod dirs;
 pub mod disk;
@@ -51,7 +50,6 @@ pub use append::Appended;
 pub use clean::{CleanBacklog, CleanStats, Replication};
 pub use clean::{CleanError, CleanProgress, CleanRules, CleanWork, Cleaning, Installing};
 pub use cold::ColdRead;
-pub use compat::{LogConfig, ProduceRules, validate};
 pub use config::{LocalRetention, OpenLog};
 #[doc(hidden)]
 pub use disk::VolumeId;

@@ -31,7 +31,6 @@ pub struct Log {
     /// A copy of `loc` whose reads fail on a page cache miss instead of blocking on the disk.
     pub(crate) cached: LogLocation,
     pub(crate) settings: LogSettings,
-    pub(crate) released_config: crate::compat::CachedLogConfig,
     /// The segments, sorted by base offset. Never empty; the last one is the active segment.
     pub(crate) segments: Vec<Segment>,
     pub(crate) log_start: Offset,
@@ -325,7 +324,6 @@ impl Log {
     pub fn set_settings(&mut self, settings: LogSettings) {
         let (was_tiered, local_start) = (self.is_tiered(), self.local_log_start_offset());
         self.settings = settings;
-        self.released_config.take();
         if self.is_tiered() != was_tiered {
             self.tier.highest_remote = None;
             self.increase_log_start_offset(local_start);

@@ -83,7 +83,7 @@ impl Log {
     /// # Errors
     /// An I/O error, or [`StorageError::Corrupt`] for a file that cannot be parsed.
     #[doc(hidden)]
-    pub fn with_settings(
+    pub fn open(
         disk: impl Into<LogDisk>,
         dir: PathBuf,
         settings: LogSettings,
@@ -179,7 +179,6 @@ impl Log {
             cached: loc.cached(),
             loc,
             settings,
-            released_config: <_>::default(),
             segments,
             log_start: options.log_start_offset,
             next_offset: options.log_start_offset,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use ottla_broker::clients::quotas::IpRates;
-use ottla_broker::jobs::{BrokerJob, Job, JobQueue, JobSequence};
+use ottla_broker::jobs::{Job, JobQueue, JobSequence};
 use ottla_broker::wait::Wake;
 use ottla_broker::{
     Broker, Call, Connection, ConnectionInfo, Env, Listener, ListenerKind, OpenTask, Part,
@@ -154,14 +154,6 @@ impl Env for World {
 
     fn random(&self) -> u64 {
         self.state.lock().rng.next_u64()
-    }
-
-    /// Converts the job as the default does, so that every test also checks the conversion.
-    fn submit_job(&self, job: BrokerJob) {
-        let expected = (job.queue(), job.sequence(), format!("{job:?}"));
-        let job = Job::from(job);
-        assert_eq!((job.queue(), job.sequence(), format!("{job:?}")), expected);
-        self.submit(job);
     }
 
     fn submit(&self, job: Job) {
@@ -431,7 +423,7 @@ impl Node {
     /// Runs what was submitted, and what that submits.
     pub fn run_jobs(&self) {
         while let Some(job) = self.world.next_job() {
-            self.broker.run(job);
+            self.broker.run_job(job);
         }
         // The jobs that these operations submit run in the next call.
         self.world.store.iter().for_each(|store| store.run_all());

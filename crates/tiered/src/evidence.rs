@@ -109,7 +109,7 @@ pub(crate) fn is_tiered(image: &Image, topic: &TopicImage) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::MetadataMessage;
+    use ottla_protocol::MetadataRecord;
     use ottla_protocol::messages::{ConfigRecord, TopicRecord};
 
     use super::*;
@@ -118,7 +118,7 @@ mod tests {
 
     /// An image whose topic is missing or has this `remote.storage.enable`, with the suffix of its tombstone.
     fn image(is_tiered: Option<bool>, tombstone: Option<&str>) -> Arc<Image> {
-        let set = |resource_type, resource: &str, name: &str, value: String| -> MetadataMessage {
+        let set = |resource_type, resource: &str, name: &str, value: String| -> MetadataRecord {
             ConfigRecord {
                 resource_type,
                 resource_name: resource.into(),
@@ -131,7 +131,9 @@ mod tests {
         let mut image = Image::default();
         if let Some(is_tiered) = is_tiered {
             image
-                .apply(&TopicRecord { name: "t".into(), topic_id: ID, ..Default::default() }.into())
+                .replay(
+                    &TopicRecord { name: "t".into(), topic_id: ID, ..Default::default() }.into(),
+                )
                 .unwrap();
             image.replay(&set(2, "t", "remote.storage.enable", is_tiered.to_string())).unwrap();
         }

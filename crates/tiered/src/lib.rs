@@ -11,7 +11,6 @@
 
 #[doc(hidden)]
 pub mod catalog;
-mod compat;
 mod evidence;
 #[cfg(test)]
 mod fixtures;

@@ -17,7 +17,7 @@ STEPS = {
     "Produce handler": r"ottla_broker::(request::api::produce|log::append)\b",
     "Routing, contexts and authorization": r"ottla_broker::(request|clients|security)\b|ottla_security",
     "Metrics": r"ottla_broker::observability",
-    "Encoding": r"ottla_protocol::(codec|frame|messages).*(encode|::write\b|response_frame)",
+    "Encoding": r"ottla_protocol::(codec|frame|messages).*(encode|::write\b|encode_response)",
     "Decoding": r"ottla_protocol::(codec|frame|messages).*(decode|::read\b|::parse\b)",
     "Follower fetches": r"ottla_replication::(follower_fetch|fetch_session)",
     "Partitions": r"ottla_replication",

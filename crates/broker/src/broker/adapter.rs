@@ -17,7 +17,7 @@ use ottla_tiered::metadata::RemoteLogMetadata;
 
 use crate::Broker;
 use crate::broker::env::Env;
-use crate::broker::jobs::BrokerJob;
+use crate::broker::jobs::Job;
 use crate::broker::periodic::Timer;
 use crate::broker::timers::Timers;
 use crate::coordinator::Coordinators;
@@ -135,9 +135,9 @@ impl Runtime for EnvAdapter {
     }
 }
 
-impl<J: Into<BrokerJob>> Scheduler<J> for EnvAdapter {
+impl<J: Into<Job>> Scheduler<J> for EnvAdapter {
     fn submit(&self, job: J) {
-        self.env.submit_job(job.into());
+        self.env.submit(job.into());
     }
 
     fn submit_at(&self, at: Monotonic, job: J) {
@@ -148,10 +148,7 @@ impl<J: Into<BrokerJob>> Scheduler<J> for EnvAdapter {
 
 impl AuditSink for EnvAdapter {
     fn audit(&self, event: &AuditEvent<'_>, forwarder: Option<&Forwarder>) {
-        match forwarder {
-            Some(forwarder) => self.env.audit_forwarded(event, forwarder),
-            None => self.env.audit(event),
-        }
+        self.env.audit(event, forwarder);
     }
 }
 

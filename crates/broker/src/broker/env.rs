@@ -13,7 +13,7 @@ use ottla_tiered::ObjectStore;
 
 use crate::Broker;
 use crate::broker::Call;
-use crate::broker::jobs::{BrokerJob, Job};
+use crate::broker::jobs::Job;
 use crate::clients::quotas::IpRates;
 use crate::observability::audit::{AuditEvent, Forwarder};
 
@@ -30,16 +30,9 @@ pub trait Env: Send + Sync + 'static {
     /// Returns 64 unpredictable bits; the simulation derives them from its seed.
     fn random(&self) -> u64;
 
-    /// Runs `Broker::run(job)` later, on a thread that may block. Jobs with the same [`Job::queue`] and
+    /// Runs `Broker::run_job(job)` later, on a thread that may block. Jobs with the same [`Job::queue`] and
     /// [`Job::sequence`] run one at a time, in submission order. All others may run in parallel.
     fn submit(&self, job: Job);
-
-    /// Like [`Self::submit`], for `Broker::run_job`. The broker submits every job through this method, and the
-    /// default converts it to the released type.
-    #[doc(hidden)]
-    fn submit_job(&self, job: BrokerJob) {
-        self.submit(job.into());
-    }
 
     /// Schedules `Broker::tick_data` or `Broker::tick` for `at` or earlier. Ticks already scheduled remain.
     fn schedule(&self, at: Monotonic);
@@ -60,14 +53,8 @@ pub trait Env: Send + Sync + 'static {
         work();
     }
 
-    /// Writes an event to the audit log, if there is one.
-    fn audit(&self, _event: &AuditEvent<'_>) {}
-
-    /// Like [`Self::audit`], for a request that arrived in an Envelope.
-    #[doc(hidden)]
-    fn audit_forwarded(&self, event: &AuditEvent<'_>, _forwarder: &Forwarder) {
-        self.audit(event);
-    }
+    /// Writes an event to the audit log, if there is one. `forwarder` is set for a request that arrived in an Envelope.
+    fn audit(&self, _event: &AuditEvent<'_>, _forwarder: Option<&Forwarder>) {}
 
     /// Returns how long the oldest unfinished disk operation in a log directory has been running.
     fn disk_stall(&self, _log_dir: &Path) -> Duration {

@@ -218,9 +218,19 @@ impl Broker {
             .record(NodeCause::Connections, subject, self.env().now(), || reason.to_owned());
     }
 
-    /// Raises a health issue for a certificate, or resolves it if `message` is `None`.
-    pub fn report_certificate(&self, subject: &str, message: Option<String>) {
-        self.observability.health.update_certificate(subject, message, self.env().now());
+    /// Raises or updates the health issue of a listener's keys. It is critical if a certificate in use `has_expired`.
+    pub fn report_certificate(&self, subject: &str, message: String, has_expired: bool) {
+        self.observability.health.raise_certificate(
+            subject,
+            message,
+            has_expired,
+            self.env().now(),
+        );
+    }
+
+    /// Resolves an issue of [`Broker::report_certificate`].
+    pub fn resolve_certificate(&self, subject: &str) {
+        self.observability.health.resolve_certificate(subject, self.env().now());
     }
 
     /// Replaces the health issues of the schema registry with these messages, by subject.

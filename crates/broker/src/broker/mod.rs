@@ -43,8 +43,7 @@ use crate::clients::quotas::Quotas;
 use crate::clients::telemetry::Telemetry;
 use crate::clients::transaction_connections::TransactionConnections;
 use crate::clients::{ClientState, Clients};
-use crate::coordinator::group::{GroupCoordinator, Groups};
-use crate::coordinator::transaction::Transactions;
+use crate::coordinator::group::GroupCoordinator;
 use crate::coordinator::{Coordinators, internal_topics};
 use crate::lifecycle::NodeLifecycle;
 use crate::log::LogManager;
@@ -75,10 +74,6 @@ pub struct Broker {
     pub quorum: Arc<MetadataQuorum>,
     /// The local replicas.
     pub partitions: Arc<Partitions>,
-    /// The shards of the group coordinator.
-    pub groups: Arc<Groups>,
-    /// The shards of the transaction coordinator.
-    pub transactions: Arc<Transactions>,
     /// The client quotas and their usage.
     pub quotas: Quotas,
     /// The open connections.

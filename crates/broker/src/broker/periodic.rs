@@ -4,14 +4,14 @@ use ottla_config::keys;
 use ottla_protocol::ids::Now;
 
 use crate::Broker;
-use crate::broker::jobs::{BrokerJob, NodeJob};
+use crate::broker::jobs::{Job, NodeJob};
 use crate::log::{DirectoryWork, FLUSH_CHECK_MS, LogJob};
 use crate::observability::health::HEALTH_CHECK_INTERVAL_MS;
 
 /// The action of an expired timer. All but [`Timer::Job`] are periodic and reschedule themselves.
 pub(super) enum Timer {
     /// Submits the job.
-    Job(BrokerJob),
+    Job(Job),
     /// Applies retention.
     Retention,
     /// Expires idle producers.
@@ -54,7 +54,7 @@ impl Broker {
         let config = self.config();
         let set_timer = |ms, timer| self.runtime.timers.add(now.monotonic.plus_millis(ms), timer);
         let (next, interval_ms, work) = match timer {
-            Timer::Job(job) => return self.env().submit_job(job),
+            Timer::Job(job) => return self.env().submit(job),
             Timer::Retention => {
                 let interval = config.get(keys::LOG_RETENTION_CHECK_INTERVAL_MS);
                 (Timer::Retention, interval, DirectoryWork::Retention)
@@ -73,7 +73,7 @@ impl Broker {
             }
             Timer::FlushAged => (Timer::FlushAged, FLUSH_CHECK_MS, DirectoryWork::FlushAged),
             Timer::CheckHealth => {
-                self.env().submit_job(NodeJob::CheckHealth.into());
+                self.env().submit(NodeJob::CheckHealth.into());
                 return set_timer(HEALTH_CHECK_INTERVAL_MS, Timer::CheckHealth);
             }
             Timer::ShrinkIsr => {

@@ -36,8 +36,6 @@ use crate::clients::telemetry::Telemetry;
 use crate::clients::transaction_connections::TransactionConnections;
 use crate::clients::{ClientState, Clients};
 use crate::coordinator::Coordinators;
-use crate::coordinator::group::Groups;
-use crate::coordinator::transaction::Transactions;
 use crate::lifecycle::{NodeLifecycle, rejection_advice};
 use crate::log::{LogManager, LogManagerDeps, OpenTask};
 use crate::observability::Observability;
@@ -175,7 +173,7 @@ impl Broker {
             disk,
         })
         .map_err(StartError::TieredStorage)?;
-        let replicas = ReplicaManager::with_scheduler(
+        let replicas = ReplicaManager::new(
             runtime.clone(),
             cache.clone(),
             runtime.peers(&cache, &liveness),
@@ -236,8 +234,6 @@ impl Broker {
         };
 
         Ok(Self {
-            groups: Arc::new(Groups::new(&coordinators)),
-            transactions: Arc::new(Transactions::new(&coordinators)),
             quotas: Quotas::new(&config),
             sessions: fetch_sessions(&config, runtime.memory()),
             clients: Clients::default(),

@@ -93,9 +93,6 @@ pub struct Session {
     pub by_id: bool,
     /// The cached partitions, in no particular order.
     pub partitions: IndexMap<FetchKey, SessionPartition, crate::Hasher>,
-    #[doc(hidden)]
-    #[deprecated(note = "always 0; each partition has its own place in the read order")]
-    pub start: usize,
     /// Decides whether a follower's responses are delayed to coalesce small batches.
     pub(crate) pace: Pace,
     changes: Changes,
@@ -107,12 +104,10 @@ pub struct Session {
 
 impl Session {
     fn new(partitions: Cached, by_id: bool, is_follower: bool, now: Monotonic) -> Self {
-        #[expect(deprecated, reason = "the released field needs a value")]
         let mut session = Self {
             next_epoch: 1,
             by_id,
             partitions: IndexMap::with_capacity_and_hasher(partitions.len(), <_>::default()),
-            start: 0,
             pace: Pace::default(),
             changes: Changes::default(),
             reserved: partitions.len(),

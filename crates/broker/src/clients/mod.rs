@@ -31,9 +31,6 @@ use self::auto_topics::AutoTopics;
 use self::librdkafka::{DisconnectedProducers, FencedBrokers};
 use self::paused_requests::PausedRequests;
 use self::transaction_connections::TransactionConnections;
-#[doc(hidden)]
-#[allow(deprecated, reason = "a released name")]
-pub use crate::compat::renamed::Trail;
 use crate::security::Security;
 
 /// The state that the requests of all clients share, apart from quotas, fetch sessions and telemetry.

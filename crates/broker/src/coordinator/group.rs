@@ -12,7 +12,6 @@ use ottla_metadata::Image;
 use ottla_protocol::records::Compression;
 use ottla_runtime::{LogSubject, info_if};
 
-pub use crate::compat::shards::Groups;
 use crate::coordinator::Coordinators;
 use crate::coordinator::runtime::{Coordinator, CoordinatorRuntime};
 use crate::coordinator::shard_log::LogSettings;

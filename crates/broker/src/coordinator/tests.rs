@@ -17,7 +17,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 use ottla_replication::partition::Partition;
 use ottla_runtime::wait::Promise;
 
-use super::group::{Groups, OFFSETS_TOPIC};
+use super::group::OFFSETS_TOPIC;
 use super::runtime::{Submission, internal_context};
 use super::{CoordinatorJob, Coordinators};
 
@@ -374,13 +374,4 @@ fn the_metadata_publisher_does_not_wait_for_a_busy_shard() {
     });
     coordinators.tick(internal_context(&*deps.runtime).now);
     assert_eq!(partition.log_end_offset(), Offset(2), "the deleted topic's offset has a tombstone");
-}
-
-#[test]
-fn the_released_type_shows_the_running_shards() {
-    let fixture = Fixture::loaded();
-    fixture.commit(42);
-    let groups = Groups::new(&Arc::new(fixture.coordinators));
-    assert_eq!((groups.indexes(), groups.loaded_indexes()), (vec![0], vec![0]));
-    assert_eq!(groups.look(|shard| only(shard.committed_by(GROUP)).offset), [42]);
 }

@@ -12,7 +12,7 @@ use ottla_storage::{Disk, Log, OpenLog, RecoveryReport};
 
 const EMPTIED_MARKER: &str = "ottla-emptied";
 
-/// The evidence that [`Log::with_settings`] destroys.
+/// The evidence that [`Log::open`] destroys.
 pub(super) struct Inspection {
     /// The log end offset that the checkpoints promise.
     known_end: Offset,

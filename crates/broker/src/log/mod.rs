@@ -56,6 +56,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+pub use self::tasks::DirectoryWork;
 #[doc(hidden)]
 pub use cleaner::{CleanerStatus, UncleanableLogs};
 pub use disk_usage::DiskUsage;
@@ -76,8 +77,8 @@ pub(crate) use recovery::directories;
 pub(crate) use retention::Retention;
 pub use scrub::ScrubStatus;
 pub use startup::{OpenTask, check_not_tiered};
+pub(crate) use tasks::BackgroundTask;
 pub use tasks::JobSequence;
-pub(crate) use tasks::{BackgroundTask, DirectoryWork};
 
 use self::assignments::Assignments;
 use self::checkpoints::Checkpoints;
@@ -97,7 +98,6 @@ use self::scrub::Scrubber;
 use self::storage_report::StorageReporter;
 use self::tasks::DirectoryState;
 use self::unreadable::UnreadableSegments;
-pub use crate::compat::jobs::LogTask;
 use crate::observability::health::HealthIssues;
 use crate::observability::metrics::Metrics;
 

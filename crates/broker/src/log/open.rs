@@ -191,8 +191,7 @@ impl LogManager {
                     topic_id: topic.id,
                     index,
                 };
-                let opened =
-                    Partition::with_settings(name, Arc::clone(directory), log, Arc::clone(config));
+                let opened = Partition::new(name, Arc::clone(directory), log, Arc::clone(config));
                 if partition.replicas.len() > 1 {
                     opened.restore_high_watermark(high_watermark);
                 }
@@ -299,7 +298,7 @@ impl LogManager {
         let is_inspected = replica.state.replicas.len() > 1 && !self.ctx.is_serving();
         let inspection = is_inspected
             .then(|| Inspection::before_open(self.ctx.disk(), path, &options, high_watermark));
-        let (mut log, recovered) = Log::with_settings(disk, path.clone(), settings, options)?;
+        let (mut log, recovered) = Log::open(disk, path.clone(), settings, options)?;
         report_recovery(&topic.name, index, &recovered);
         // A log that starts above its entry may have remote segments in between: the metadata may be older than its
         // tiering, or its leader epochs may be those of a deleted topic with the same name.

@@ -85,15 +85,24 @@ pub(super) enum Task {
 
 /// The recurring work of a log directory. Each kind is queued at most once, so a hung disk builds no backlog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DirectoryWork {
+pub enum DirectoryWork {
+    /// Applies retention to every log.
     Retention,
+    /// Expires the idle producers of every log.
     ExpireProducers,
+    /// Flushes the logs with unsynced records older than `flush.ms` or `ottla.log.background.flush.ms`.
     FlushAged,
+    /// Checkpoints the high watermarks.
     HighWatermarks,
+    /// Checkpoints the recovery points and log start offsets.
     RecoveryPoints,
+    /// Measures the free disk space.
     DiskUsage,
+    /// Verifies the next stored batches.
     Scrub,
+    /// Rewrites the next segment that has empty batches of an earlier release.
     Repair,
+    /// Reads the unreadable pages again.
     RecheckUnreadable,
 }
 

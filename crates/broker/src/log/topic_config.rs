@@ -7,8 +7,6 @@ use ottla_config::{
 use ottla_metadata::{ConfigResource, Image};
 use ottla_protocol::messages::create_topics_request::CreatableTopicConfig;
 
-pub use crate::compat::topic_config::{config, log_config};
-
 /// Returns the topic's configuration overrides.
 #[must_use]
 pub fn overrides(image: &Image, topic: &str) -> Settings {
@@ -17,7 +15,7 @@ pub fn overrides(image: &Image, topic: &str) -> Settings {
 
 /// Returns a topic's effective configuration. Unsupported settings are logged and left at their defaults.
 #[must_use]
-pub(crate) fn resolve(image: &Image, broker: &BrokerConfig, topic: &str) -> TopicSettings {
+pub fn resolve(image: &Image, broker: &BrokerConfig, topic: &str) -> TopicSettings {
     let overrides = overrides(image, topic);
     let (mut config, warnings) = TopicSettings::defaults(broker).with(&overrides);
     for warning in warnings {

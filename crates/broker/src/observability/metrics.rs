@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use ottla_protocol::ApiKeys;
+use ottla_protocol::ApiKey;
 #[doc(hidden)]
 pub use ottla_replication::TopicCounts;
 pub use ottla_replication::partition::Traffic;
@@ -97,7 +97,7 @@ impl Latencies {
     }
 }
 
-struct ByApi<T>([T; ApiKeys::COUNT]);
+struct ByApi<T>([T; ApiKey::COUNT]);
 
 impl<T: Default> Default for ByApi<T> {
     fn default() -> Self {
@@ -106,7 +106,7 @@ impl<T: Default> Default for ByApi<T> {
 }
 
 impl<T> ByApi<T> {
-    fn get(&self, key: ApiKeys) -> Option<&T> {
+    fn get(&self, key: ApiKey) -> Option<&T> {
         self.0.get(key as usize)
     }
 }
@@ -120,22 +120,16 @@ impl Metrics {
         }
     }
 
-    pub(crate) fn count_request(&self, key: ApiKeys) {
+    pub(crate) fn count_request(&self, key: ApiKey) {
         if let Some(counter) = self.requests.get(key) {
             counter.add(1);
         }
     }
 
     /// Records a request's total time and its time in the handler. `follower` marks a follower's Fetch.
-    pub(crate) fn record_latency(
-        &self,
-        key: ApiKeys,
-        follower: bool,
-        total_us: u64,
-        local_us: u64,
-    ) {
+    pub(crate) fn record_latency(&self, key: ApiKey, follower: bool, total_us: u64, local_us: u64) {
         let slot = match key {
-            ApiKeys::Fetch => self.fetches.get(usize::from(follower)),
+            ApiKey::Fetch => self.fetches.get(usize::from(follower)),
             key => self.latencies.get(key),
         };
         if let Some(slot) = slot {
@@ -147,7 +141,7 @@ impl Metrics {
     #[must_use]
     pub(crate) fn latencies_of(
         &self,
-        apis: impl Iterator<Item = (ApiKeys, &'static str)>,
+        apis: impl Iterator<Item = (ApiKey, &'static str)>,
     ) -> Vec<(&'static str, Latencies)> {
         let read = |(key, name)| Some((name, self.latencies.get(key)?.get()?.read()));
         let mut all: Vec<_> = apis.filter_map(read).collect();
@@ -161,7 +155,7 @@ impl Metrics {
     }
 
     /// Returns how many requests of an API have started.
-    pub(crate) fn request_count(&self, key: ApiKeys) -> u64 {
+    pub(crate) fn request_count(&self, key: ApiKey) -> u64 {
         self.requests.get(key).map_or(0, Counter::get)
     }
 }
@@ -193,9 +187,9 @@ mod tests {
     fn latencies_are_per_api_with_consumer_and_follower_fetches_separate() {
         let metrics = Metrics::default();
         assert_eq!(metrics.latencies(), []);
-        metrics.record_latency(ApiKeys::Produce, false, 5000, 2000);
-        metrics.record_latency(ApiKeys::Fetch, false, 1000, 1000);
-        metrics.record_latency(ApiKeys::Fetch, true, 1000, 1000);
+        metrics.record_latency(ApiKey::Produce, false, 5000, 2000);
+        metrics.record_latency(ApiKey::Fetch, false, 1000, 1000);
+        metrics.record_latency(ApiKey::Fetch, true, 1000, 1000);
         let counts: Vec<_> = metrics
             .latencies()
             .iter()

@@ -7,10 +7,7 @@ use ottla_metadata::{
 };
 use ottla_protocol::ids::{BrokerId, Now, Offset};
 use ottla_protocol::messages::BrokerRegistrationRequest;
-use ottla_rpc::{
-    BrokerLiveness, CommandResult, ControllerChannel, ControllerClient, ControllerReply, Probe,
-    released_promise,
-};
+use ottla_rpc::{BrokerLiveness, ControllerChannel, ControllerClient, ControllerReply, Probe};
 use ottla_runtime::Runtime;
 use ottla_runtime::wait::Promise;
 use ottla_security::principal::ANONYMOUS;
@@ -27,14 +24,6 @@ impl ControllerClient for QuorumClient {
         command: ControllerCommand,
     ) -> Arc<Promise<ControllerReply>> {
         self.0.route_command(now, command)
-    }
-
-    fn send_command(
-        &self,
-        now: Now,
-        command: ottla_metadata::Command,
-    ) -> Arc<Promise<CommandResult>> {
-        released_promise(&self.submit_command(now, command.into()))
     }
 }
 

@@ -2,9 +2,9 @@
 
 use ottla_metadata::{
     CommandContext, Controller, ControllerCommand, DiskCondition, DiskReport, Image,
-    LeaderRecovery, PartitionImage, UnreadableReplicas, VersionedMessage,
+    LeaderRecovery, PartitionImage, UnreadableReplicas, VersionedRecord,
 };
-use ottla_protocol::MetadataMessage;
+use ottla_protocol::MetadataRecord;
 use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex};
 use ottla_protocol::private_tags::PrivateField;
 use ottla_runtime::LogLimit;
@@ -13,7 +13,7 @@ use ottla_runtime::LogLimit;
 pub(super) struct Decision {
     reason: String,
     before: Image,
-    records: Vec<MetadataMessage>,
+    records: Vec<MetadataRecord>,
 }
 
 /// One log rate limit per kind of change, so that thousands of ISR changes cannot hide a fencing.
@@ -100,7 +100,7 @@ impl Decision {
         Some(Self { reason, before: image.clone(), records: Vec::new() })
     }
 
-    pub(super) fn with(self, records: &[VersionedMessage]) -> Self {
+    pub(super) fn with(self, records: &[VersionedRecord]) -> Self {
         Self { records: records.iter().map(|record| record.record.clone()).collect(), ..self }
     }
 }
@@ -115,16 +115,16 @@ impl DecisionLog {
         };
         for record in records {
             match record {
-                MetadataMessage::BrokerRegistrationChange(change) if change.fenced != 0 => {
+                MetadataRecord::BrokerRegistrationChange(change) if change.fenced != 0 => {
                     let action = if change.fenced > 0 { "fencing" } else { "unfencing" };
                     broker(change.broker_id, action);
                 }
-                MetadataMessage::RegisterBroker(new)
+                MetadataRecord::RegisterBroker(new)
                     if new.fenced && before.is_alive(BrokerId(new.broker_id)) =>
                 {
                     broker(new.broker_id, "fencing");
                 }
-                MetadataMessage::PartitionChange(change) => {
+                MetadataRecord::PartitionChange(change) => {
                     if let Some(topic) = before.topic_by_id(change.topic_id)
                         && let Some(old) = topic.partition(PartitionIndex(change.partition_id))
                         && let Ok(new) = old.changed_by(change)

@@ -2,7 +2,7 @@
 //! the corresponding handlers of Kafka's `KafkaRaftClient`.
 
 use ottla_replication::partition::Directory;
-use ottla_storage::StorageError;
+use ottla_storage::{LogSlice, OpenMode, ReadError, StorageError};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,7 +13,6 @@ use ottla_raft::{
     Address, Endpoint, FetchValidation, LogFacts, ReplicaKey, SnapshotKey, VoterChange,
 };
 use ottla_runtime::wait::{Promise, Waiter};
-use ottla_storage::{LogSlice, OpenMode, ReadError};
 
 use super::drive::Effects;
 use super::{
@@ -117,7 +116,7 @@ impl MetadataQuorum {
     /// Serves a fetch. Only voters receive uncommitted records, because a commit needs their copies.
     ///
     /// A `waiter` is woken when the result may have changed.
-    pub(crate) fn handle_fetch(
+    pub fn handle_fetch(
         &self,
         fetch: &LogFetch,
         now: Now,

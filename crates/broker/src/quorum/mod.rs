@@ -34,7 +34,6 @@ mod stats;
 mod status;
 mod write_health;
 
-use std::any::Any;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -52,7 +51,7 @@ use ottla_locks::Mutex;
 use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, EncodedBatch, write_batches};
 use ottla_metadata::{
     CommandContext, Controller, ControllerCommand, ControllerResponse, ControllerResult, Image,
-    Provenance, VersionedMessage,
+    Provenance, VersionedRecord,
 };
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
 use ottla_protocol::messages::{BeginTransactionRecord, EndTransactionRecord};
@@ -62,7 +61,6 @@ use ottla_raft::{
     VoterSet,
 };
 use ottla_replication::partition::Directory;
-pub use ottla_rpc::CommandResult;
 pub(crate) use ottla_rpc::ControllerReply;
 use ottla_rpc::{BrokerLiveness, ControllerChannel, PeerClient, Sender};
 use ottla_runtime::wait::{Promise, WaitList};
@@ -76,7 +74,6 @@ use self::drive::Effects;
 use self::session_clock::SessionClock;
 use self::status::{StateGuard, StateLock};
 use self::write_health::WriteHealth;
-pub use crate::compat::jobs::Step;
 use crate::observability::health::HealthIssues;
 
 /// The controller's own commands pause this long after a failed write. Also the interval of hung fsync
@@ -163,7 +160,7 @@ impl QuorumError {
 
 /// This node's replica of the metadata log, with its Raft state machine and controller.
 pub struct MetadataQuorum {
-    pub(crate) runtime: Arc<dyn QuorumRuntime>,
+    pub(crate) runtime: Arc<dyn Scheduler<QuorumJob>>,
     cache: Arc<MetadataCache>,
     peers: PeerClient<Self>,
     liveness: Arc<BrokerLiveness>,
@@ -183,11 +180,6 @@ pub struct MetadataQuorum {
     follow_error_at: Mutex<Monotonic>,
     in_flight: Mutex<requests::InFlight>,
 }
-
-/// The quorum's scheduler. `Any` lets the code that opened the quorum recognize its own.
-pub(crate) trait QuorumRuntime: Scheduler<QuorumJob> + Any {}
-
-impl<T: Scheduler<QuorumJob>> QuorumRuntime for T {}
 
 /// The quorum's jobs, which may block on the disk.
 pub(crate) enum QuorumJob {
@@ -304,11 +296,6 @@ impl MetadataQuorum {
     /// The active controller, if this node knows one.
     pub(crate) fn leader_id(&self) -> Option<BrokerId> {
         self.state.status().leader_id
-    }
-
-    /// Whether the controller rejects commands because it has yet to be activated.
-    pub(crate) fn needs_activation(&self) -> bool {
-        self.state.lock().needs_activation
     }
 
     /// Ends a dead broker's session if its broker epoch is `epoch`, so that its leaderships move immediately.
@@ -570,8 +557,8 @@ impl State {
 }
 
 /// Wraps records that exceed one batch in a metadata transaction (KIP-868), so that they apply atomically.
-fn in_transaction(records: Vec<VersionedMessage>) -> Vec<VersionedMessage> {
-    let begin = VersionedMessage::v0(BeginTransactionRecord::default());
-    let end = VersionedMessage::v0(EndTransactionRecord::default());
+fn in_transaction(records: Vec<VersionedRecord>) -> Vec<VersionedRecord> {
+    let begin = VersionedRecord::v0(BeginTransactionRecord::default());
+    let end = VersionedRecord::v0(EndTransactionRecord::default());
     std::iter::once(begin).chain(records).chain(std::iter::once(end)).collect()
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use ottla_config::{BrokerConfig, CleanupPolicy, TopicSettings, keys};
 use ottla_locks::Mutex;
 use ottla_metadata::batch::read_batch;
-use ottla_metadata::{Controller, ControllerConfig, Image, Provenance, VersionedMessage};
+use ottla_metadata::{Controller, ControllerConfig, Image, Provenance, VersionedRecord};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
 use ottla_protocol::records::batches;
 use ottla_raft::{
@@ -18,14 +18,14 @@ use ottla_raft::{
 };
 use ottla_replication::partition::Directory;
 use ottla_rpc::{BrokerLiveness, ControllerChannel, PeerClient, Transport};
-use ottla_runtime::MetadataCache;
 use ottla_runtime::wait::WaitList;
+use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::{Disk, Log, LogDisk, LogSettings, OpenFiles, OpenLog, UnreadablePages};
 
 use super::drive::Effects;
 use super::{
-    Committed, DecisionLog, DivergenceGuard, MetadataQuorum, QuorumError, QuorumRuntime,
-    SessionClock, State, StateLock, WriteHealth, divergence, snapshot, state_file,
+    Committed, DecisionLog, DivergenceGuard, MetadataQuorum, QuorumError, QuorumJob, SessionClock,
+    State, StateLock, WriteHealth, divergence, snapshot, state_file,
 };
 use crate::log::KnownTopics;
 use crate::observability::health::HealthIssues;
@@ -58,7 +58,7 @@ pub struct OpenQuorum {
 
 /// The components that the quorum depends on.
 pub(crate) struct QuorumDeps {
-    pub(crate) runtime: Arc<dyn QuorumRuntime>,
+    pub(crate) runtime: Arc<dyn Scheduler<QuorumJob>>,
     pub(crate) cache: Arc<MetadataCache>,
     pub(crate) peers: PeerClient<MetadataQuorum>,
     pub(crate) controller_transport: Arc<dyn Transport<ControllerChannel>>,
@@ -91,7 +91,7 @@ impl MetadataQuorum {
             now,
         )?;
         let settings = controller_config(config, &open.cluster_id, &voters);
-        let mut controller = Controller::standby(settings, bootstrap, image);
+        let mut controller = Controller::new(ControllerConfig { bootstrap, ..settings }, image);
         // The offset of the last VotersRecord, and the voters that apply again if that record is truncated.
         let mut before = None;
         replay(&log, start, &mut controller, &mut |at, found| {
@@ -226,8 +226,7 @@ fn open_log(
     let options =
         OpenLog { recovery_point: Offset::ZERO, log_start_offset: Offset::ZERO, clean: false, now };
     let disk = Arc::clone(&log_disk.disk);
-    let (mut log, recovery) =
-        Log::with_settings(log_disk, dir.to_owned(), log_settings(config), options)?;
+    let (mut log, recovery) = Log::open(log_disk, dir.to_owned(), log_settings(config), options)?;
     snapshot::remove_partial(&*disk, dir);
     if recovery.must_sync {
         log.sync(now)?;
@@ -258,7 +257,7 @@ struct SnapshotState {
     image: Image,
     voters: VoterSource,
     /// The bootstrap snapshot's records, which the cluster's first active controller appends to the log.
-    bootstrap: Vec<VersionedMessage>,
+    bootstrap: Vec<VersionedRecord>,
 }
 
 impl SnapshotState {
@@ -283,7 +282,7 @@ impl SnapshotState {
             return Ok(Self { image: snapshot.image, voters, bootstrap: Vec::new() });
         }
         // Start from an empty image: the first leader appends the bootstrap records to the log.
-        let bootstrap = snapshot.records.into_iter().map(VersionedMessage::v0).collect();
+        let bootstrap = snapshot.records.into_iter().map(VersionedRecord::v0).collect();
         Ok(Self { image: Image::default(), voters, bootstrap })
     }
 }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use ottla_protocol::ApiKeys;
+use ottla_protocol::ApiKey;
 use ottla_protocol::ids::LeaderEpoch;
 use ottla_protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, VoteRequest, VoteResponse,
@@ -81,7 +81,7 @@ impl MetadataQuorum {
 /// Whether the response comes from a controller whose Vote API has no pre-votes. A listener without that API, such as
 /// a broker's, is no voter.
 fn lacks_pre_votes(response: &ApiVersionsResponse) -> bool {
-    let vote = response.api_keys.iter().find(|api| api.api_key == ApiKeys::Vote.key());
+    let vote = response.api_keys.iter().find(|api| api.api_key == ApiKey::Vote.key());
     response.error_code == 0 && vote.is_some_and(|vote| vote.max_version < PRE_VOTE_VERSION)
 }
 
@@ -94,10 +94,10 @@ mod tests {
     #[test]
     fn only_a_successful_response_with_an_old_vote_api_shows_a_lack_of_pre_votes() {
         for (case, error_code, api, max_version, want) in [
-            ("Kafka 3.9", 0, ApiKeys::Vote, 1, true),
-            ("Kafka 4.0", 0, ApiKeys::Vote, 2, false),
-            ("a broker's listener", 0, ApiKeys::Produce, 1, false),
-            ("an error", 35, ApiKeys::Vote, 1, false),
+            ("Kafka 3.9", 0, ApiKey::Vote, 1, true),
+            ("Kafka 4.0", 0, ApiKey::Vote, 2, false),
+            ("a broker's listener", 0, ApiKey::Produce, 1, false),
+            ("an error", 35, ApiKey::Vote, 1, false),
         ] {
             let api_keys =
                 vec![ApiVersion { api_key: api.key(), max_version, ..Default::default() }];

@@ -5,7 +5,7 @@ use std::path::Path;
 use ottla_metadata::batch::{BatchPlace, read_batch, write_batches};
 use ottla_metadata::snapshot::to_records;
 use ottla_metadata::{Image, Provenance};
-use ottla_protocol::MetadataMessage;
+use ottla_protocol::MetadataRecord;
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use ottla_protocol::records::batches;
 use ottla_raft::{
@@ -33,7 +33,7 @@ pub(super) struct Snapshot {
     pub image: Image,
     pub voters: Option<VoterSet>,
     /// The records of the bootstrap snapshot; empty for any other.
-    pub records: Vec<MetadataMessage>,
+    pub records: Vec<MetadataRecord>,
 }
 
 /// All snapshots of the directory, oldest first.

@@ -10,7 +10,7 @@ use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
-use ottla_protocol::{ApiKeys, ErrorCode};
+use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_security::sasl::{Exchange, Login, Mechanism, Refusal, Step};
 
 use crate::observability::audit::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
@@ -157,12 +157,12 @@ impl Authenticator {
     }
 
     /// Whether a request must go through [`Authenticator::handle`] first.
-    pub(super) fn intercepts(&self, key: ApiKeys, now: Monotonic) -> bool {
+    pub(super) fn intercepts(&self, key: ApiKey, now: Monotonic) -> bool {
         let is_authenticated = matches!(self.state, State::Authenticated);
         !is_authenticated
             || self.is_expired(now)
-            || matches!(key, ApiKeys::SaslHandshake | ApiKeys::SaslAuthenticate)
-            || key == ApiKeys::CreateDelegationToken
+            || matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
+            || key == ApiKey::CreateDelegationToken
     }
 
     /// Handles an intercepted request. Also returns the client's identity if authentication is now complete.
@@ -173,7 +173,7 @@ impl Authenticator {
     ) -> (Verdict, Option<Login>) {
         let key = ctx.request.row.api;
         if let State::Initial { has_old_api_versions } = &mut self.state
-            && key == ApiKeys::ApiVersions
+            && key == ApiKey::ApiVersions
         {
             // Allow one valid ApiVersions request. An unsupported version has no `body`. From v3 on, the
             // handler validates the request, and records the client's software only if it is valid.
@@ -187,14 +187,14 @@ impl Authenticator {
             return (Verdict::Pass, None);
         }
         let verdict = match (&self.state, key) {
-            (State::Initial { .. } | State::Authenticated, ApiKeys::SaslHandshake) => {
+            (State::Initial { .. } | State::Authenticated, ApiKey::SaslHandshake) => {
                 self.handshake(ctx, body)
             }
             (State::Initial { .. }, _) => Verdict::Close(format!(
                 "unexpected {} request before authentication",
                 ctx.request.row.name()
             )),
-            (State::Exchange { .. }, ApiKeys::SaslAuthenticate) => {
+            (State::Exchange { .. }, ApiKey::SaslAuthenticate) => {
                 return self.authenticate(ctx, body);
             }
             (State::Exchange { .. }, _) => {
@@ -208,13 +208,13 @@ impl Authenticator {
             (State::Authenticated, _) if self.is_expired(ctx.now.monotonic) => Verdict::Close(
                 "the SASL session expired and the client did not re-authenticate".to_owned(),
             ),
-            (State::Authenticated, ApiKeys::SaslAuthenticate) => {
+            (State::Authenticated, ApiKey::SaslAuthenticate) => {
                 // Use the same error message as Kafka.
                 let message = "SaslAuthenticate request received after successful authentication";
                 respond(ctx, &error_response(ErrorCode::IllegalSaslState, message))
             }
             // A new token would let a removed user open further connections.
-            (State::Authenticated, ApiKeys::CreateDelegationToken)
+            (State::Authenticated, ApiKey::CreateDelegationToken)
                 if self.has_revoked_password(&ctx.image) =>
             {
                 let reason = "the client requested a delegation token after its password was \
@@ -424,14 +424,17 @@ fn audit(ctx: &Context<'_>, mechanism: &str, result: Result<&Login, &str>) {
         Err(reason) => (AuditOutcome::Failure, reason),
     };
     let principal = result.ok().map(|login| &*login.principal);
-    ctx.env.audit(&AuditEvent {
-        kind: AuditKind::Authentication,
-        outcome,
-        actor: AuditActor { principal, ..ctx.actor() },
-        action: mechanism,
-        resource: None,
-        detail,
-    });
+    ctx.env.audit(
+        &AuditEvent {
+            kind: AuditKind::Authentication,
+            outcome,
+            actor: AuditActor { principal, ..ctx.actor() },
+            action: mechanism,
+            resource: None,
+            detail,
+        },
+        None,
+    );
 }
 
 fn decode<M: Message>(ctx: &Context<'_>, body: Option<Decoder>) -> Result<M, String> {

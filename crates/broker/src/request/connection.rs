@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_locks::Mutex;
-use ottla_protocol::ApiKeys;
+use ottla_protocol::ApiKey;
 use ottla_protocol::codec::Decoder;
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
 use ottla_runtime::wait::{Waiter, Wake};
@@ -591,19 +591,19 @@ impl Connection {
 
     /// Whether to disconnect the client because this broker is fenced after a disk failure and its metadata
     /// may be stale. The console and DescribeLogDirs stay available for diagnosis.
-    fn is_withdrawn(&self, key: ApiKeys) -> bool {
+    fn is_withdrawn(&self, key: ApiKey) -> bool {
         self.broker.components().lifecycle.is_withdrawn()
             && self.info.listener.kind == ListenerKind::Broker
             && self.info.id != INSIDE
-            && !matches!(key, ApiKeys::ApiVersions | ApiKeys::Envelope | ApiKeys::DescribeLogDirs)
+            && !matches!(key, ApiKey::ApiVersions | ApiKey::Envelope | ApiKey::DescribeLogDirs)
     }
 
     /// Updates the request metrics and the connection's statistics.
     fn track(&mut self, request: &RequestInfo, now: Now) {
-        let is_fetch = request.row.api == ApiKeys::Fetch;
+        let is_fetch = request.row.api == ApiKey::Fetch;
         self.consecutive_fetches =
             if is_fetch { self.consecutive_fetches.saturating_add(1) } else { 0 };
-        self.has_other_requests |= request.row.api != ApiKeys::ApiVersions;
+        self.has_other_requests |= request.row.api != ApiKey::ApiVersions;
         self.broker.components().metrics.count_request(request.row.api);
         self.info.trail.record_correlation_id(request.correlation_id);
         self.info.trail.record_request(request.size, now);

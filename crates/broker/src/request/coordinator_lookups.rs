@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use ottla_protocol::ApiKeys;
+use ottla_protocol::ApiKey;
 
 use crate::clients::Software;
 use crate::clients::librdkafka::is_librdkafka;
@@ -23,10 +23,10 @@ pub(super) struct CoordinatorLookups {
 
 impl CoordinatorLookups {
     /// Returns how long the request must wait before it starts. At most one request waits per Fetch.
-    pub(super) fn on_request(&mut self, api: ApiKeys, software: &Software) -> Option<Duration> {
+    pub(super) fn on_request(&mut self, api: ApiKey, software: &Software) -> Option<Duration> {
         self.since_fetch = match api {
-            ApiKeys::Fetch => Some(0),
-            ApiKeys::FindCoordinator => self.since_fetch.map(|count| count.saturating_add(1)),
+            ApiKey::Fetch => Some(0),
+            ApiKey::FindCoordinator => self.since_fetch.map(|count| count.saturating_add(1)),
             _ => return None,
         };
         (self.since_fetch == Some(2) && is_librdkafka(software)).then_some(DELAY)

@@ -7,7 +7,7 @@ use ottla_protocol::codec::{ApiRequest, EncodeError};
 use ottla_protocol::frame::decode_response;
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};
-use ottla_protocol::{ApiKeys, ErrorCode};
+use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_rpc::{FORWARD_TIMEOUT, ForwardedClient};
 use ottla_runtime::wait::Promise;
 
@@ -92,9 +92,9 @@ impl ErasedWait for Forwarded {
 /// mutation quota, but only this broker can pause the client's connection.
 fn relay(ctx: &Context<'_>, response: Bytes) -> Result<Response, String> {
     match ctx.request.row.api {
-        ApiKeys::CreateTopics => throttled::<CreateTopicsRequest>(ctx, response),
-        ApiKeys::CreatePartitions => throttled::<CreatePartitionsRequest>(ctx, response),
-        ApiKeys::DeleteTopics => throttled::<DeleteTopicsRequest>(ctx, response),
+        ApiKey::CreateTopics => throttled::<CreateTopicsRequest>(ctx, response),
+        ApiKey::CreatePartitions => throttled::<CreatePartitionsRequest>(ctx, response),
+        ApiKey::DeleteTopics => throttled::<DeleteTopicsRequest>(ctx, response),
         _ => Ok(with_size_prefix(response)),
     }
 }

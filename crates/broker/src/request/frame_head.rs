@@ -9,8 +9,8 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_metadata::TopicImage;
 use ottla_protocol::codec::Decoder;
-use ottla_protocol::frame::ReceivedRequest;
-use ottla_protocol::{ApiKeys, Uuid};
+use ottla_protocol::frame::RequestFrame;
+use ottla_protocol::{ApiKey, Uuid};
 use ottla_replication::Partitions;
 use ottla_replication::partition::{Directory, PAUSE_PATIENCE};
 use ottla_runtime::MetadataCache;
@@ -40,7 +40,7 @@ impl ProduceHead {
     /// Returns `None` if `head` is malformed or too short.
     fn parse(head: &[u8]) -> Option<Self> {
         let head = Bytes::copy_from_slice(head.get(..HEAD_BYTES_MAX).unwrap_or(head));
-        let ReceivedRequest { version, mut body, .. } = ReceivedRequest::parse(head).ok()?;
+        let RequestFrame { version, mut body, .. } = RequestFrame::parse(head).ok()?;
         let is_flexible = version >= FIRST_FLEXIBLE_VERSION;
         body.string(is_flexible, "TransactionalId").ok()?;
         body.i16("Acks").ok()?;
@@ -83,15 +83,15 @@ pub(super) fn slow_directory(
     recent_topics: impl FnOnce() -> Vec<Uuid>,
 ) -> Option<usize> {
     let key = i16::from_be_bytes(*head.first_chunk()?);
-    let row = api::find(ApiKeys::from_key(key)?)?;
-    if row.api == ApiKeys::Produce {
+    let row = api::find(ApiKey::from_key(key)?)?;
+    if row.api == ApiKey::Produce {
         if !local.env.has_blocked_threads() {
             return None;
         }
         return produced_directory(local, head, &recent_topics());
     }
     // A Fetch request releases its frame before it waits. Metadata and the controller's APIs need no partition's log.
-    if row.forwarded || matches!(row.api, ApiKeys::Fetch | ApiKeys::Metadata | ApiKeys::Envelope) {
+    if row.forwarded || matches!(row.api, ApiKey::Fetch | ApiKey::Metadata | ApiKey::Envelope) {
         return None;
     }
     let is_paused = |it: &Arc<Directory>| local.env.disk_pause(&it.path) >= PAUSE_PATIENCE;

@@ -48,7 +48,7 @@ impl HealthIssues {
         now: Now,
     ) {
         let ip = ip(info.peer);
-        let row = ottla_protocol::ApiKeys::from_key(key).and_then(crate::request::api::find);
+        let row = ottla_protocol::ApiKey::from_key(key).and_then(crate::request::api::find);
         if row.is_some() && info.listener.kind == ListenerKind::Controller {
             self.on_client_at_controller(info, client_id, now);
             return;

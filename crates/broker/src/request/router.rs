@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_protocol::codec::{DecodeError, Decoder};
-use ottla_protocol::frame::{FrameError, ReceivedRequest};
+use ottla_protocol::frame::{FrameError, RequestFrame};
 
 use crate::clients::listener::{Listener, ListenerKind};
 use crate::request::api;
@@ -68,7 +68,7 @@ pub(super) fn route(listener: &Listener, frame: Bytes) -> Result<Routed, RouteEr
         let listener = listener.name.clone();
         RouteError::UnknownApi { key, listener, client_id }
     };
-    let frame = ReceivedRequest::parse(frame).map_err(|error| match error {
+    let frame = RequestFrame::parse(frame).map_err(|error| match error {
         FrameError::Header(error) => RouteError::Header(error),
         FrameError::UnknownApiKey(key) => unknown(key, ByteString::new()),
     })?;
@@ -77,12 +77,12 @@ pub(super) fn route(listener: &Listener, frame: Bytes) -> Result<Routed, RouteEr
     let client_id = || frame.header.client_id.clone().unwrap_or_default();
     let row = row.ok_or_else(|| unknown(key, client_id()))?;
     let supported = row.versions.contains(&version);
-    if !supported && row.api != ottla_protocol::ApiKeys::ApiVersions {
+    if !supported && row.api != ottla_protocol::ApiKey::ApiVersions {
         let (min, max) = (*row.versions.start(), *row.versions.end());
         let client_id = client_id();
         return Err(RouteError::UnsupportedVersion { row, version, client_id, min, max });
     }
-    let ReceivedRequest { mut header, body, .. } = frame;
+    let RequestFrame { mut header, body, .. } = frame;
     if !supported {
         header.request_api_version = 0;
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_protocol::ApiKeys;
+use ottla_protocol::ApiKey;
 use ottla_protocol::codec::Decoder;
 use ottla_protocol::ids::Monotonic;
 use ottla_security::{Operation, Resource};
@@ -31,13 +31,13 @@ impl TransactionWatch {
         let may_write =
             |id: &str| ctx.authorize_quietly(Operation::Write, Resource::TransactionalId(id));
         match request.row.api {
-            ApiKeys::AddOffsetsToTxn if is_librdkafka(software) && ctx.image.broker_count() > 1 => {
+            ApiKey::AddOffsetsToTxn if is_librdkafka(software) && ctx.image.broker_count() > 1 => {
                 self.id = transactional_id(request, body);
                 let fenced = ctx.fenced;
                 let is_at_risk = self.progressed_at.is_none_or(|at| fenced.may_be_omitted(at));
                 self.stuck_at = (is_at_risk && may_write(&self.id)).then(|| now.plus(STUCK_AFTER));
             }
-            ApiKeys::EndTxn if is_librdkafka(software) => {
+            ApiKey::EndTxn if is_librdkafka(software) => {
                 // AddOffsetsToTxn arrived either on this connection or on one that the broker closed to wake
                 // the producer.
                 let was_disconnected = |id: String| may_write(&id) && ctx.disconnected.remove(&id);
@@ -54,8 +54,8 @@ impl TransactionWatch {
     }
 
     /// Restarts the timeout when the AddOffsetsToTxn response is sent: the producer cannot proceed earlier.
-    pub(super) fn on_response(&mut self, key: ApiKeys, now: Monotonic) {
-        if key == ApiKeys::AddOffsetsToTxn {
+    pub(super) fn on_response(&mut self, key: ApiKey, now: Monotonic) {
+        if key == ApiKey::AddOffsetsToTxn {
             self.stuck_at = self.stuck_at.map(|at| at.max(now.plus(STUCK_AFTER)));
         }
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use ottla_broker::Env;
-use ottla_broker::jobs::{Job, JobSequence};
+use ottla_broker::jobs::{DirectoryWork, Job, JobSequence};
 use ottla_protocol::ids::Offset;
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use ottla_replication::partition::Partition;
@@ -35,7 +35,7 @@ fn write(node: &Node, log: &Arc<Partition>, keys: impl IntoIterator<Item = u8>) 
         let (mut batch, now) = (BatchBuilder::new(BatchOptions::default()), node.world.now());
         batch.append(now.wall, Some(&[key]), Some(&[0; 10_000])).unwrap();
         if log.append_own(&batch.build().unwrap(), None, now).unwrap().flush {
-            node.world.submit(Job::Flush(Arc::clone(log)));
+            node.world.submit(Job::flush(Arc::clone(log)));
         }
     }
 }
@@ -112,13 +112,13 @@ fn retention_checks_that_keep_arriving_do_not_occupy_the_cleaner() {
             if let (count @ 1.., Some(broker)) =
                 (checks.swap(0, Ordering::Relaxed), broker.upgrade())
             {
-                broker.run(Job::Retention);
+                broker.run_in_all_directories(DirectoryWork::Retention);
                 checks.store(count - 1, Ordering::Relaxed);
             }
             0
         })
     });
-    node.broker.run(last_step.unwrap());
+    node.broker.run_job(last_step.unwrap());
     assert!(remaining.swap(0, Ordering::Relaxed) > 0, "the step ended only with the checks");
 }
 
@@ -146,7 +146,7 @@ fn flush_ms_applies_during_the_pause_after_a_slow_background_flush() {
     node.world.extra_millis.get_or_init(|| Box::new(move || elapsed.load(Ordering::Relaxed)));
     write(&node, &slow, [0]);
     disk.during_next_sync(move || delay.store(3000, Ordering::Relaxed));
-    node.broker.run(Job::FlushAged);
+    node.broker.run_in_all_directories(DirectoryWork::FlushAged);
     seal(&node, &timed);
     write(&node, &timed, [0]);
     write(&node, &slow, [0]);

@@ -1,6 +1,6 @@
 //! The cleaner beside retention, and logs that other releases wrote.
 
-use ottla_testkit::raw;
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind, raw};
 
 use bytes::Bytes;
 use ottla_broker::Env;
@@ -11,7 +11,6 @@ use ottla_protocol::messages::produce_response::PartitionProduceResponse;
 use ottla_protocol::messages::{FetchRequest, FindCoordinatorRequest, OffsetFetchRequest};
 use ottla_protocol::records::{BatchBuilder, BatchOptions, TimestampType, batches};
 use ottla_storage::{Disk, TxnEnd, TxnMarker};
-use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 use crate::dynamic_config::{BROKER, set};
 use crate::fetch::{create, fetch, produce};
@@ -239,8 +238,8 @@ fn the_cleaners_metrics_describe_its_backlog_and_its_failures() {
     assert_eq!(((status.recopy_ratio * 100.0).round(), status.max_dirty_ratio), (5.0, 0.0));
     assert!(status.since_last_run.as_millis() <= 100 && status.max_buffer_utilization > 0.0);
     let issues = node.broker.health_issues();
-    let issue = issues.iter().find(|issue| issue.cause_name() == "uncleanable-log").unwrap();
-    assert!(issue.sentence.contains(SEGMENT) && !issue.is_critical(), "{issue:?}");
+    let issue = issues.iter().find(|issue| issue.cause.name() == "uncleanable-log").unwrap();
+    assert!(issue.message.contains(SEGMENT) && !issue.is_critical(), "{issue:?}");
 }
 
 #[test]

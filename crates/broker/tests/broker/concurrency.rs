@@ -204,7 +204,7 @@ fn a_slice_that_is_intact_after_its_read_holds_what_was_there() {
     let options =
         OpenLog { recovery_point: Offset(0), log_start_offset: Offset(0), clean: true, now: NOW };
     let disk = Arc::new(MemDisk::with_dirs(&["/data"]));
-    let (log, _) = Log::with_settings(disk, PathBuf::from("/data/t-0"), config, options).unwrap();
+    let (log, _) = Log::open(disk, PathBuf::from("/data/t-0"), config, options).unwrap();
     let log = Mutex::new(log);
     let (generation, done) = (AtomicU64::new(0), AtomicBool::new(false));
     let (intact, disturbed) = (AtomicU64::new(0), AtomicU64::new(0));

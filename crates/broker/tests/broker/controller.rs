@@ -6,7 +6,7 @@ mod admin;
 use std::sync::{Arc, Barrier, Once};
 
 use bytes::Bytes;
-use ottla_broker::jobs::{Job, JobQueue};
+use ottla_broker::jobs::JobQueue;
 use ottla_protocol::codec::encode_to_bytes;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::Timestamp;
@@ -16,7 +16,7 @@ use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::records::{BatchBuilder, BatchOptions, batches};
-use ottla_protocol::{ErrorCode, MetadataMessage, Records, Uuid};
+use ottla_protocol::{ErrorCode, MetadataRecord, Records, Uuid};
 use ottla_test_node::node::{Client, Node, formatted};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
@@ -138,7 +138,7 @@ fn record_bytes(data: &PartitionData) -> Bytes {
 }
 
 /// The metadata records in the batches of an answer.
-fn records(bytes: &Bytes) -> Vec<MetadataMessage> {
+fn records(bytes: &Bytes) -> Vec<MetadataRecord> {
     let decode = |batch: Result<ottla_protocol::records::BatchView<'_>, _>| {
         ottla_metadata::batch::read_batch(&batch.unwrap()).unwrap().1
     };
@@ -363,7 +363,7 @@ fn a_follower_gets_the_log_and_then_waits_for_what_is_committed() {
     let bytes = record_bytes(&first);
     let end = batches(&bytes).last().unwrap().unwrap().header().last_offset().0 + 1;
     assert_eq!(end, first.high_watermark, "all that is committed");
-    let is_registration = |record: &MetadataMessage| matches!(record, MetadataMessage::RegisterBroker(r) if r.broker_id == 1);
+    let is_registration = |record: &MetadataRecord| matches!(record, MetadataRecord::RegisterBroker(r) if r.broker_id == 1);
     assert!(records(&bytes).iter().any(is_registration));
 
     let at_end = fetch(epoch, (end, epoch), 500);
@@ -386,7 +386,7 @@ fn a_follower_gets_the_log_and_then_waits_for_what_is_committed() {
     controller.settle(&node);
     let more = fetched(controller.answer::<m::FetchRequest>(17).expect("woken by the commit"));
     assert!(more.high_watermark > end);
-    let is_topic = |record: &MetadataMessage| matches!(record, MetadataMessage::Topic(_));
+    let is_topic = |record: &MetadataRecord| matches!(record, MetadataRecord::Topic(_));
     assert!(records(&record_bytes(&more)).iter().any(is_topic));
 
     // Without news the answer comes when its time is over, and the follower is known.
@@ -495,7 +495,7 @@ fn a_new_follower_begins_with_the_snapshot() {
             break;
         }
     }
-    let is_topic = |record: &MetadataMessage| matches!(record, MetadataMessage::Topic(_));
+    let is_topic = |record: &MetadataRecord| matches!(record, MetadataRecord::Topic(_));
     assert!(records(&whole.into()).iter().any(is_topic));
     for (what, id, position, leader_epoch, error) in [
         ("the bootstrap snapshot", (0, 0), 0, epoch, ErrorCode::SnapshotNotFound),
@@ -705,7 +705,7 @@ fn a_heartbeat_response_does_not_wait_for_publishing() {
         controller.connection.poll(node.broker.env().now());
         while let Some(job) = node.world.next_job() {
             if job.queue() == JobQueue::Quorum {
-                node.broker.run(job);
+                node.broker.run_job(job);
             }
         }
         controller.connection.poll(node.broker.env().now());
@@ -806,7 +806,7 @@ fn a_node_starts_when_the_quorum_thread_commits_its_first_heartbeat() {
         scope.spawn(|| {
             submitted.wait();
             let mut jobs = std::iter::from_fn(|| node.world.next_job());
-            node.broker.run(jobs.find(|job| job.queue() == JobQueue::Quorum).unwrap());
+            node.broker.run_job(jobs.find(|job| job.queue() == JobQueue::Quorum).unwrap());
         });
         let result = node.broker.serve();
         started.wait();
@@ -828,7 +828,7 @@ fn records_that_arrive_during_a_metadata_sync_do_not_prolong_its_job() {
     disk.during_next_sync(append);
     let syncs = disk.count(OpKind::Sync);
     let mut jobs = std::iter::from_fn(|| node.world.next_job());
-    node.broker.run(jobs.find(|job| matches!(job, Job::FlushMetadata)).unwrap());
+    node.broker.run_job(jobs.find(|job| format!("{job:?}") == "flush metadata").unwrap());
     assert_eq!(disk.count(OpKind::Sync), syncs + 1);
     node.run_jobs();
     assert_eq!(node.broker.image().provenance().offset, before.plus(2));

@@ -483,7 +483,7 @@ fn dropping_a_broker_closes_a_log_whose_flush_waits_for_a_retry() {
     let weak = std::sync::Arc::downgrade(&partition);
     disk.fail(Fault::on(OpKind::Create).path("*/t-0/*").error(Errno::NoSpace));
     assert!(partition.request_flush());
-    node.broker.run(ottla_broker::jobs::Job::Flush(partition));
+    node.broker.run_job(ottla_broker::jobs::Job::flush(partition));
     assert_eq!(weak.strong_count(), 2, "the registry and the retry hold the partition");
     drop((client, node));
     assert_eq!(weak.strong_count(), 0);

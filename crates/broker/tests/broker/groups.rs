@@ -1,13 +1,8 @@
 //! Groups whose log is being read, or can no longer be written: who waits is told, and what was
 //! acknowledged is there after a restart.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use ottla_broker::request::api::TABLE;
-use ottla_broker::wait::Waiter;
-use ottla_broker::{ConnectionInfo, Context, Env, Listener, ListenerKind, RequestInfo};
-use ottla_coordinator::{Command, Response};
+use ottla_broker::Env;
 use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::messages as m;
 use ottla_protocol::records::{Compression, batches};
@@ -395,44 +390,4 @@ fn a_load_is_retried_after_file_descriptors_ran_out() {
     disk.clear_faults();
     node.pass(2000);
     assert_eq!(committed(&node), (ErrorCode::None, Some(5)));
-}
-
-#[test]
-fn a_released_command_gets_its_released_response() {
-    let node = start(&formatted());
-    assert_eq!(ask(&node, 8, &commit(1)).topics[0].partitions[0].error_code, 0);
-    let (name, kind) = ("PLAINTEXT".to_owned(), ListenerKind::Broker);
-    let listener = Listener { name, kind, advertised: None, port: 9092, gateway: None, sasl: None };
-    let connection = ConnectionInfo {
-        id: 1,
-        peer: ([127, 0, 0, 1], 20_000).into(),
-        local: ([127, 0, 0, 1], listener.port).into(),
-        listener: Arc::new(listener),
-        principal: ottla_broker::ANONYMOUS.into(),
-        is_by_token: false,
-        software: Default::default(),
-        broker: Default::default(),
-        trail: Default::default(),
-    };
-    // A shard does not read the request's API.
-    let request = RequestInfo {
-        row: &TABLE[0],
-        version: 0,
-        correlation_id: 1,
-        client_id: "c".into(),
-        size: 0,
-    };
-    let waiter = Waiter::new(node.connect().flag);
-    let ctx = Context::new(&node.broker, &connection, &request, node.world.now(), &waiter);
-    let mut groups = Vec::new();
-    for index in node.broker.groups.loaded_indexes() {
-        let command = Command::ListGroups { states: vec![], types: vec![] };
-        let promise = node.broker.groups.submit(&ctx, index, command);
-        node.run_jobs();
-        let Some(Response::ListGroups(response)) = promise.try_take() else {
-            panic!("shard {index} did not list its groups");
-        };
-        groups.extend(response.groups.iter().map(|group| group.group_id.to_string()));
-    }
-    assert_eq!(groups, [GROUP]);
 }

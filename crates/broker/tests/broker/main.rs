@@ -34,7 +34,6 @@ mod requests;
 mod security;
 mod share;
 mod slow_disks;
-mod standalone_quorum;
 mod topic_limits;
 mod topic_settings;
 mod transactions;

@@ -2,7 +2,7 @@
 
 use ottla_broker::{Env, ForwardedClient, Listener, ListenerKind};
 use ottla_fixtures::controller::{Cluster as Controller, incarnation, registration};
-use ottla_metadata::{ConfigResource, VersionedMessage, mirror};
+use ottla_metadata::{ConfigResource, VersionedRecord, mirror};
 use ottla_protocol::ErrorCode::{InvalidConfig, InvalidRequest};
 use ottla_protocol::codec::{ApiRequest, UnknownTaggedField, UnknownTaggedFields as Fields};
 use ottla_protocol::frame::{decode_response, encode_request};
@@ -304,7 +304,7 @@ fn a_commit_that_waits_in_the_backlog_across_a_promotion_changes_nothing() {
     client.ask(&node, 9, &commit_request(&[1], when(id, Active)));
     assert_eq!(client.response(), None);
     assert_eq!(alter(&node, BEGIN, when(id, Active)), OK);
-    node.broker.run(backlog);
+    node.broker.run_job(backlog);
     client.settle(&node);
     let response = client.answer::<m::OffsetCommitRequest>(9).unwrap();
     assert_eq!(code(response.topics[0].partitions[0].error_code), WRONG_STATE);
@@ -431,21 +431,21 @@ fn mirror_topics_and_brokers_without_support_exclude_each_other() {
         feature_level: 14,
         ..<_>::default()
     };
-    cluster.append(&[VersionedMessage::v0(level)]);
+    cluster.append(&[VersionedRecord::v0(level)]);
     assert!(create(cluster, "u").error_message.unwrap().contains("metadata.version 15"));
 }
 
 #[test]
 fn a_stalled_mirror_is_a_warning_until_the_promotion() {
     let stalled = |node: &Node| {
-        node.broker.health_issues().into_iter().find(|it| it.cause_name() == "mirror-stalled")
+        node.broker.health_issues().into_iter().find(|it| it.cause.name() == "mirror-stalled")
     };
     let expect_stall = |node: &Node| {
         node.pass(50_000);
         assert_eq!(stalled(node), None);
         node.pass(25_000);
         let issue = stalled(node).unwrap();
-        assert!(issue.sentence.ends_with("(t-0, t-1); run `ottla mirror status`"), "{issue:?}");
+        assert!(issue.message.ends_with("(t-0, t-1); run `ottla mirror status`"), "{issue:?}");
         assert!(!issue.is_critical());
     };
     let disk = formatted();

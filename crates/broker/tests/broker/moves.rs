@@ -554,7 +554,7 @@ fn the_segment_jitter_stays_below_the_roll_interval() {
     let compacted = [jitter, ("cleanup.policy", "compact"), ("max.compaction.lag.ms", "60000")];
     for configs in [&[jitter, ("segment.ms", "60000")][..], &compacted] {
         let (_, node) = node_with_topic(configs);
-        let jitter_ms = partition(&node).log_config().segment_jitter_ms;
+        let jitter_ms = partition(&node).log_settings().roll_jitter_ms;
         assert!((1..60_000).contains(&jitter_ms), "{jitter_ms} ms with {configs:?}");
     }
 }

@@ -98,7 +98,7 @@ impl Controllers {
         {
             match &mut self.unpublished {
                 Some(withheld) if job.queue() == JobQueue::Metadata => withheld.push((from, job)),
-                _ => node.broker.run(job),
+                _ => node.broker.run_job(job),
             }
         }
         for call in node.world.take_calls() {
@@ -218,7 +218,7 @@ fn a_controller_denies_no_forwarded_request_while_it_loads_the_acls() {
     assert_eq!(forward(&controllers).error_code, ErrorCode::NotController.code());
 
     for (id, job) in controllers.unpublished.take().unwrap() {
-        controllers.nodes[id].broker.run(job);
+        controllers.nodes[id].broker.run_job(job);
     }
     controllers.run(1);
     let inner = forward(&controllers).response_data.unwrap();

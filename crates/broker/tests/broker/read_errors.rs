@@ -72,7 +72,7 @@ fn fetched(node: &Node, request: FetchRequest) -> Vec<(ErrorCode, usize)> {
 fn issues(node: &Node) -> Vec<String> {
     (0..5).for_each(|_| node.pass(1000));
     let issues = node.broker.health_issues().into_iter();
-    issues.map(|issue| format!("{}: {}", issue.cause_name(), issue.sentence)).collect()
+    issues.map(|issue| format!("{}: {}", issue.cause.name(), issue.message)).collect()
 }
 
 #[test]
@@ -324,7 +324,7 @@ fn the_only_voter_reports_an_unreadable_metadata_log_and_serves_it_again_once_it
         bytes_max: 1000,
     };
     let is_served = || {
-        let read = node.broker.quorum.read_log(&fetch, node.broker.env().now(), None);
+        let read = node.broker.quorum.handle_fetch(&fetch, node.broker.env().now(), None);
         matches!(read.found, Ok(LogFound::Records(Some(slice))) if slice.read().is_ok())
     };
     disk.fail(Fault::on(OpKind::Read).path("/data/__cluster_metadata-0/*.log"));

@@ -8,7 +8,7 @@ mod tokens;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_broker::request::api::{APIS, Rule, row};
+use ottla_broker::request::api::{APIS, Rule, find};
 use ottla_broker::security::{Machine, Sasl};
 use ottla_broker::{Listener, ListenerKind};
 use ottla_config::BrokerConfig;
@@ -110,7 +110,7 @@ fn only_these_apis_are_open_to_everybody() {
 
 /// Sends a request as it is by default to a listener, and expects a refusal in its answer.
 fn refused<R: ApiRequest>(node: &Node, kind: ListenerKind) {
-    let version = *row(R::API.key()).unwrap().versions.end();
+    let version = *find(R::API).unwrap().versions.end();
     let mut client = node.connect_as("User:mallory", listener(kind, None));
     let answer = client.call(node, version, &R::default());
     let mut refusal = R::Response::default();

@@ -3,7 +3,7 @@
 mod backoff;
 mod queue;
 
-use ottla_broker::observability::health::Cause;
+use ottla_broker::observability::health::NodeCause;
 use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::messages as m;
 use ottla_protocol::records::{BatchBuilder, BatchOptions, WalkLimits, batches, records};
@@ -204,9 +204,10 @@ fn an_unusable_dead_letter_topic_archives_the_records_and_raises_a_health_issue(
     ] {
         let node = reject(name, &brokers);
         let issues = node.broker.health_issues();
-        let reported: Vec<_> = issues.iter().filter(|t| t.cause == Cause::DeadLetters).collect();
+        let reported: Vec<_> =
+            issues.iter().filter(|t| t.cause == NodeCause::DeadLetters).collect();
         assert_eq!(reported.len(), 1, "{name}: {issues:?}");
-        assert!(reported[0].sentence.contains(sentence), "{}", reported[0].sentence);
+        assert!(reported[0].message.contains(sentence), "{}", reported[0].message);
         assert_eq!(group_lag(&node), 0, "{name}: nothing is left of them");
     }
 }

@@ -32,7 +32,7 @@ fn look_up(node: &Node, name: &str) -> i16 {
 
 fn issue(node: &Node, cause: &str) -> Option<String> {
     let issues = node.broker.health_issues();
-    issues.into_iter().find(|issue| issue.cause_name() == cause).map(|issue| issue.sentence)
+    issues.into_iter().find(|issue| issue.cause.name() == cause).map(|issue| issue.message)
 }
 
 #[test]

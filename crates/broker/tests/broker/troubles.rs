@@ -1,7 +1,7 @@
 //! What the node says about itself when it cannot do what clients wait for, and when that is over.
 
 use bytes::Bytes;
-use ottla_broker::observability::health::Cause;
+use ottla_broker::observability::health::NodeCause;
 use ottla_protocol::ids::Timestamp;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -31,8 +31,8 @@ fn produce(node: &Node, client: &mut Client) -> (i16, String) {
     (answer.error_code, answer.error_message.as_deref().unwrap_or_default().to_owned())
 }
 
-/// Cause, subject and number of cases of all troubles.
-fn troubles(node: &Node) -> Vec<(Cause, String, u64)> {
+/// NodeCause, subject and number of cases of all troubles.
+fn troubles(node: &Node) -> Vec<(NodeCause, String, u64)> {
     let all = node.broker.health_issues().into_iter();
     all.map(|trouble| (trouble.cause, trouble.subject, trouble.count)).collect()
 }
@@ -61,7 +61,7 @@ fn a_full_disk_is_a_trouble_until_there_is_room_again() {
         assert_eq!(code, ErrorCode::KafkaStorageError.code());
         assert!(!sentence.is_empty(), "the client is told why");
     }
-    let full = (Cause::DiskFull, "/data".to_owned(), 3);
+    let full = (NodeCause::DiskFull, "/data".to_owned(), 3);
     assert_eq!(troubles(&node), std::slice::from_ref(&full));
     disk.clear_faults();
     node.pass(5_000);
@@ -80,7 +80,7 @@ fn groups_that_no_broker_can_coordinate_are_told_why() {
     let node = Node::start_with(&formatted(), &settings).unwrap();
     let mut client = node.connect();
     let topic = || "__consumer_offsets".to_owned();
-    assert_eq!(troubles(&node), [(Cause::CoordinatorTopic, topic(), 0)], "before anybody asks");
+    assert_eq!(troubles(&node), [(NodeCause::CoordinatorTopic, topic(), 0)], "before anybody asks");
     assert!(!node.broker.health_issues()[0].is_critical());
     let request =
         FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
@@ -88,7 +88,7 @@ fn groups_that_no_broker_can_coordinate_are_told_why() {
     assert_eq!(answer.error_code, ErrorCode::CoordinatorNotAvailable.code());
     let reason = answer.error_message.unwrap();
     assert!(reason.contains("offsets.topic.replication.factor is 3"), "{reason}");
-    assert_eq!(troubles(&node), [(Cause::CoordinatorTopic, topic(), 1)]);
+    assert_eq!(troubles(&node), [(NodeCause::CoordinatorTopic, topic(), 1)]);
     assert!(node.broker.health_issues()[0].is_critical());
 }
 
@@ -104,7 +104,7 @@ fn a_consumer_of_the_newer_protocol_is_told_to_use_the_classic_one() {
     let answer = node.connect().call(&node, 1, &request);
     assert_eq!(answer.error_code, ErrorCode::UnsupportedVersion.code());
     assert!(answer.error_message.unwrap().contains("group.protocol=classic"));
-    assert_eq!(troubles(&node), [(Cause::GroupProtocol, "g".to_owned(), 1)]);
+    assert_eq!(troubles(&node), [(NodeCause::GroupProtocol, "g".to_owned(), 1)]);
     node.pass(11 * 60_000);
     assert_eq!(troubles(&node), [], "it did not come again");
 }

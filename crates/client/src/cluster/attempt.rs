@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use futures_util::future::{Either, join_all, pending, select};
-use ottla_protocol::ApiKeys;
+use ottla_protocol::ApiKey;
 use ottla_protocol::codec::{ApiRequest, Message as _};
 
 use super::{Cluster, Target};
@@ -87,7 +87,7 @@ impl Cluster {
     fn mutes_for_too_long<R: ApiRequest>(&self, response: &mut R::Response) -> bool {
         let is_mutation = matches!(
             R::API,
-            ApiKeys::CreateTopics | ApiKeys::CreatePartitions | ApiKeys::DeleteTopics
+            ApiKey::CreateTopics | ApiKey::CreatePartitions | ApiKey::DeleteTopics
         );
         let limit = self.target.attempt_timeout().unwrap_or(self.target.timeout);
         let is_long = |millis: &mut i32| *millis > crate::millis(limit / 2);
@@ -233,8 +233,8 @@ pub(crate) fn advertised(failure: Failure, id: i32, address: &Address) -> Failur
 }
 
 /// Whether a request is safe to repeat, and its callers do so at the broker that takes over.
-const fn fails_over(key: ApiKeys) -> bool {
-    use ApiKeys as K;
+const fn fails_over(key: ApiKey) -> bool {
+    use ApiKey as K;
     matches!(
         key,
         K::Metadata

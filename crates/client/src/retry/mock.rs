@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_protocol::codec::Records;
-use ottla_protocol::frame::{ReceivedRequest, response_frame};
+use ottla_protocol::frame::{RequestFrame, encode_response};
 use ottla_protocol::messages::{self as m, FetchRequest, ProduceRequest};
 use ottla_protocol::records::{batches, records};
-use ottla_protocol::{ApiKeys, ErrorCode};
+use ottla_protocol::{ApiKey, ErrorCode};
 
 use crate::consume::LIMITS;
 use crate::failure::Failure;
@@ -71,7 +71,7 @@ impl Connector for Mock {
 impl Transport for Link {
     fn request(&mut self, frame: Bytes) -> ResponseFuture<'_> {
         let mut state = self.0.state();
-        if ReceivedRequest::parse(frame.clone()).unwrap().key == ApiKeys::Produce
+        if RequestFrame::parse(frame.clone()).unwrap().key == ApiKey::Produce
             && take(&mut state.timeouts)
         {
             return Box::pin(async {
@@ -82,7 +82,7 @@ impl Transport for Link {
         Box::pin(std::future::ready(if state.dead.contains(&self.1) {
             Err(Failure::Unreachable("connection refused".to_owned()))
         } else {
-            Ok(state.respond(self.1, ReceivedRequest::parse(frame).unwrap()))
+            Ok(state.respond(self.1, RequestFrame::parse(frame).unwrap()))
         }))
     }
 }
@@ -99,13 +99,13 @@ fn take(count: &mut u32) -> bool {
 }
 
 impl State {
-    fn respond(&mut self, broker: u16, frame: ReceivedRequest) -> Bytes {
+    fn respond(&mut self, broker: u16, frame: RequestFrame) -> Bytes {
         let (key, version, id) = (frame.key, frame.version, frame.header.correlation_id);
         macro_rules! reply {
             ($type:ident, $fill:expr) => {{
                 let mut response = m::$type::default();
                 Some(&mut response).into_iter().for_each($fill);
-                response_frame(key, version, id, &response).unwrap().bytes.slice(4..)
+                encode_response(key, version, id, &response).unwrap().bytes.slice(4..)
             }};
             ($type:ident, $topics:ident.$name:ident, $parts:ident, $fill:expr) => {
                 reply!($type, |response| {
@@ -118,37 +118,37 @@ impl State {
             };
         }
         match key {
-            ApiKeys::ApiVersions => reply!(ApiVersionsResponse, |response| {
+            ApiKey::ApiVersions => reply!(ApiVersionsResponse, |response| {
                 for key in 0..100 {
                     let api = add(&mut response.api_keys);
                     (api.api_key, api.max_version) = (key, i16::MAX);
                 }
             }),
-            ApiKeys::Metadata => {
+            ApiKey::Metadata => {
                 reply!(MetadataResponse, |response| self.describe(broker, response))
             }
-            ApiKeys::InitProducerId => reply!(InitProducerIdResponse, |one| one.producer_id = 1),
-            ApiKeys::CreateTopics => {
+            ApiKey::InitProducerId => reply!(InitProducerIdResponse, |one| one.producer_id = 1),
+            ApiKey::CreateTopics => {
                 reply!(CreateTopicsResponse, |one| add(&mut one.topics).num_partitions = 1)
             }
-            ApiKeys::ListOffsets => reply!(ListOffsetsResponse, topics.name, partitions, |_| ()),
-            ApiKeys::DeleteRecords => {
+            ApiKey::ListOffsets => reply!(ListOffsetsResponse, topics.name, partitions, |_| ()),
+            ApiKey::DeleteRecords => {
                 reply!(DeleteRecordsResponse, topics.name, partitions, |_| ())
             }
-            ApiKeys::DescribeProducers => {
+            ApiKey::DescribeProducers => {
                 reply!(DescribeProducersResponse, topics.name, partitions, |_| ())
             }
-            ApiKeys::OffsetForLeaderEpoch => {
+            ApiKey::OffsetForLeaderEpoch => {
                 reply!(OffsetForLeaderEpochResponse, topics.topic, partitions, |_| ())
             }
-            ApiKeys::Fetch => {
+            ApiKey::Fetch => {
                 let index =
                     frame.decode::<FetchRequest>().unwrap().topics[0].partitions[0].partition;
                 reply!(FetchResponse, responses.topic, partitions, |part| {
                     (part.partition_index, part.records) = (index, self.first_batch.clone());
                 })
             }
-            ApiKeys::Produce => {
+            ApiKey::Produce => {
                 let request: ProduceRequest = frame.decode().unwrap();
                 let data = &request.topic_data[0].partition_data[0];
                 reply!(ProduceResponse, responses.name, partition_responses, |part| {

@@ -127,7 +127,7 @@ pub(super) async fn list(ctx: Context<'_>) -> Handled<Page<TopicRow>> {
     }
     ctx.page(rows, |topic| {
         let settings = may_describe_configs(ctx, &topic.name)
-            .then(|| ottla_broker::log::topic_config::config(&image, &config, &topic.name));
+            .then(|| ottla_broker::log::topic_config::resolve(&image, &config, &topic.name));
         TopicRow {
             count: count(&topic),
             reassigning: reassigning(&image, &topic.name),
@@ -135,8 +135,8 @@ pub(super) async fn list(ctx: Context<'_>) -> Handled<Page<TopicRow>> {
             topic,
             retention_ms: settings.as_ref().map(|settings| settings.retention_ms),
             retention_bytes: settings.as_ref().map(|settings| settings.retention_bytes),
-            compacts: settings.as_ref().map(|settings| settings.compact),
-            deletes: settings.as_ref().map(|settings| settings.delete),
+            compacts: settings.as_ref().map(|settings| settings.cleanup_policy.compact),
+            deletes: settings.as_ref().map(|settings| settings.cleanup_policy.delete),
         }
     })
 }

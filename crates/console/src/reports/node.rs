@@ -40,12 +40,12 @@ pub(crate) struct HealthIssue {
 
 pub(crate) fn collect(broker: &Broker, host: &dyn Host) -> NodeReport {
     let issues = broker.health_issues().into_iter().map(|issue| HealthIssue {
-        cause: issue.cause_name().to_owned(),
+        cause: issue.cause.name().to_owned(),
         critical: issue.is_critical(),
         since: issue.since.0,
         count: issue.count,
         subject: issue.subject,
-        message: issue.sentence,
+        message: issue.message,
     });
     let spaces = broker.disk_usage();
     let directories = broker.directories().iter().map(|directory| {

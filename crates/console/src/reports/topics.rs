@@ -53,7 +53,7 @@ pub(crate) fn collect(broker: &Broker) -> Topics {
             topic.led_offsets = topic.led_offsets.saturating_add(span);
             if span > 0 && !topic.may_have_gaps {
                 let mut producers = log.producers();
-                topic.may_have_gaps = log.config().cleanup_compact
+                topic.may_have_gaps = log.settings().topic.cleanup_policy.compact
                     || log.producer_count() > PRODUCERS_MAX
                     || producers.any(|p| p.coordinator_epoch >= 0 || p.txn_first_offset.is_some());
             }

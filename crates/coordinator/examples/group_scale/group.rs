@@ -57,11 +57,11 @@ impl Group {
         for number in 0..2 * TOPICS {
             let topic_id = Uuid::from_u128(1 + number as u128);
             image
-                .apply(&m::TopicRecord { name: topic(number), topic_id, ..<_>::default() }.into())
+                .replay(&m::TopicRecord { name: topic(number), topic_id, ..<_>::default() }.into())
                 .unwrap();
             for partition_id in 0..(partitions / TOPICS) as i32 {
                 image
-                    .apply(&m::PartitionRecord { partition_id, topic_id, ..<_>::default() }.into())
+                    .replay(&m::PartitionRecord { partition_id, topic_id, ..<_>::default() }.into())
                     .unwrap();
             }
         }

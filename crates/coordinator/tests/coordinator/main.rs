@@ -14,7 +14,6 @@ fn seeds(usual: u64) -> std::ops::Range<u64> {
     0..count.map_or(usual, |count| count.parse().expect("GROUP_SEEDS is a number"))
 }
 
-mod compat;
 mod consumers;
 mod log_bytes;
 mod memory;

@@ -29,7 +29,7 @@ use ottla_protocol::messages::{
     OffsetCommitRequest, OffsetDeleteRequest, SyncGroupRequest, TopicRecord,
     TxnOffsetCommitRequest,
 };
-use ottla_protocol::{ByteString, ErrorCode, MetadataMessage, Uuid, codec};
+use ottla_protocol::{ByteString, ErrorCode, MetadataRecord, Uuid, codec};
 
 use crate::node::{Entry, GroupNode as Node};
 
@@ -70,7 +70,7 @@ fn image(topics: &BTreeMap<&str, &str>) -> Image {
     for (name, id) in topics {
         let topic_id = Uuid::from_u128(id.parse().unwrap());
         let record = TopicRecord { name: (*name).into(), topic_id, ..Default::default() };
-        image.replay(&MetadataMessage::Topic(record)).unwrap();
+        image.replay(&MetadataRecord::Topic(record)).unwrap();
     }
     image
 }

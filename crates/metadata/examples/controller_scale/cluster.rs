@@ -10,8 +10,7 @@ use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, read_batch, write_batch
 use ottla_metadata::features::SUPPORTED_FEATURES;
 use ottla_metadata::{
     CommandContext, Controller, ControllerCommand, ControllerConfig, ControllerResponse, Image,
-    Loader, LogReport, Provenance, SplitMix64, StorageReport, VersionedMessage, bootstrap,
-    snapshot,
+    Loader, LogReport, Provenance, SplitMix64, StorageReport, VersionedRecord, bootstrap, snapshot,
 };
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{
@@ -69,7 +68,7 @@ pub(super) struct Cluster {
 impl Cluster {
     pub(super) fn new(meter: Meter) -> Self {
         let (broker, _) = BrokerConfig::load(None, &[]).unwrap();
-        let records = bootstrap::format_records(&[]);
+        let records = bootstrap::feature_records(&[]);
         let config = ControllerConfig {
             node_id: BrokerId(9000),
             session_timeout: SESSION_TIMEOUT,
@@ -138,7 +137,7 @@ impl Cluster {
     /// Measures one call: `decide`, then the encoding, replay and commit of the records that it returns.
     pub(super) fn call<T>(
         &mut self,
-        decide: impl FnOnce(&mut Self) -> (Vec<VersionedMessage>, T),
+        decide: impl FnOnce(&mut Self) -> (Vec<VersionedRecord>, T),
     ) -> T {
         let start = (self.meter)();
         let (records, result) = decide(self);

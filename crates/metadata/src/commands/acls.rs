@@ -22,20 +22,20 @@ use super::acl_search::AclSearch;
 use super::{Env, Run};
 use crate::command::CommandError;
 use crate::image::convert::{acl_record, text};
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 impl Run for CreateAclsRequest {
     type Response = CreateAclsResponse;
 
     /// Validates each ACL independently. Creating an existing ACL succeeds without a record.
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, CreateAclsResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, CreateAclsResponse) {
         let mut records = Vec::new();
         let mut known = KnownAcls { rules: env.image.rules(), entries: BTreeMap::new() };
         let mut create = |creation| {
             let mut acl = validate(env, creation)?;
             if known.insert(creation, &acl) {
                 acl.id = env.ctx.random.uuid();
-                records.push(VersionedMessage::v0(acl_record(&acl)));
+                records.push(VersionedRecord::v0(acl_record(&acl)));
             }
             Ok(())
         };
@@ -145,7 +145,7 @@ impl Run for DeleteAclsRequest {
     type Response = DeleteAclsResponse;
 
     /// An ACL that matches several filters is listed in each filter's result, but deleted once.
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, DeleteAclsResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, DeleteAclsResponse) {
         let mut deleted = BTreeSet::new();
         let mut filter_results = Vec::new();
         let mut search = AclSearch::new(env.image.rules().iter().collect());
@@ -172,7 +172,7 @@ impl Run for DeleteAclsRequest {
             });
         }
         let remove = |id| RemoveAccessControlEntryRecord { id, ..Default::default() };
-        let records = deleted.into_iter().map(|id| VersionedMessage::v0(remove(id))).collect();
+        let records = deleted.into_iter().map(|id| VersionedRecord::v0(remove(id))).collect();
         (records, DeleteAclsResponse { filter_results, ..Default::default() })
     }
 }

@@ -7,7 +7,7 @@ use ottla_protocol::messages::{
 };
 
 use super::{Env, Run};
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 /// The number of producer ids in one block, as in Kafka.
 const BLOCK: i32 = 1000;
@@ -15,7 +15,7 @@ const BLOCK: i32 = 1000;
 impl Run for AllocateProducerIdsRequest {
     type Response = AllocateProducerIdsResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, AllocateProducerIdsResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, AllocateProducerIdsResponse) {
         let reject = |code: ErrorCode| {
             (
                 Vec::new(),
@@ -40,6 +40,6 @@ impl Run for AllocateProducerIdsRequest {
             producer_id_len: BLOCK,
             ..Default::default()
         };
-        (vec![VersionedMessage::v0(record)], response)
+        (vec![VersionedRecord::v0(record)], response)
     }
 }

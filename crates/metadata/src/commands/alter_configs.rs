@@ -23,7 +23,7 @@ use crate::command::CommandError;
 use crate::configs::{check_may_be_tiered, effective_broker, values};
 use crate::healing::LEDGER_KEY;
 use crate::image::{ConfigResource, TopicImage};
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 use crate::{mirror, recovery_history, remote_tombstones};
 
 const MIN_ISR: &str = "min.insync.replicas";
@@ -45,7 +45,7 @@ impl Run for IncrementalAlterConfigsRequest {
     fn run(
         &self,
         env: &mut Env<'_, '_>,
-    ) -> (Vec<VersionedMessage>, IncrementalAlterConfigsResponse) {
+    ) -> (Vec<VersionedRecord>, IncrementalAlterConfigsResponse) {
         let size_check = ConfigRequestSize::of_changes(self, env.image).check();
         let counts = count(self.resources.iter().map(|r| (r.resource_type, &*r.resource_name)));
         let mut records = Vec::new();
@@ -86,7 +86,7 @@ impl Run for IncrementalAlterConfigsRequest {
 impl Run for AlterConfigsRequest {
     type Response = AlterConfigsResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, AlterConfigsResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, AlterConfigsResponse) {
         let size_check = ConfigRequestSize::of_replacement(self, env.image).check();
         let counts = count(self.resources.iter().map(|r| (r.resource_type, &*r.resource_name)));
         let mut records = Vec::new();
@@ -184,7 +184,7 @@ fn alter(
     key: (i8, &str),
     changes: &[Change<'_>],
     condition: Option<MirrorCondition>,
-) -> Result<Vec<VersionedMessage>, CommandError> {
+) -> Result<Vec<VersionedRecord>, CommandError> {
     match target(env, key)? {
         Target::Values(kind, resource) => {
             let existing = values(env.image, &resource);
@@ -295,7 +295,7 @@ fn replace(
     own: &BrokerConfig,
     key: (i8, &str),
     settings: &[(&str, Option<&str>)],
-) -> Result<Vec<VersionedMessage>, CommandError> {
+) -> Result<Vec<VersionedRecord>, CommandError> {
     match target(env, key)? {
         Target::Values(kind, resource) => {
             let existing = values(env.image, &resource);
@@ -335,7 +335,7 @@ fn records(
     env: &Env<'_, '_>,
     resource: &ConfigResource,
     delta: &Delta,
-) -> Result<Vec<VersionedMessage>, CommandError> {
+) -> Result<Vec<VersionedRecord>, CommandError> {
     let mut records: Vec<_> =
         delta.iter().map(|(key, value)| resource.config_record(key, value.as_deref())).collect();
     if let Some(((key, _), _)) = delta.iter().zip(&records).find(|(_, one)| !one.is_encodable()) {
@@ -378,7 +378,7 @@ fn records(
 ///
 /// A leaderless partition commits nothing, so its ELR stays valid. Its next election applies the new
 /// min ISR, and clears the ELR if the new leader can commit alone.
-pub(super) fn clear_elrs(env: &Env<'_, '_>, topic: &TopicImage) -> Vec<VersionedMessage> {
+pub(super) fn clear_elrs(env: &Env<'_, '_>, topic: &TopicImage) -> Vec<VersionedRecord> {
     let version = env.image.metadata_version().partition_record();
     let with_elr = topic
         .partitions()
@@ -391,5 +391,5 @@ pub(super) fn clear_elrs(env: &Env<'_, '_>, topic: &TopicImage) -> Vec<Versioned
         last_known_elr: Some(Vec::new()),
         ..Default::default()
     });
-    changes.map(|change| VersionedMessage::new(change, version)).collect()
+    changes.map(|change| VersionedRecord::new(change, version)).collect()
 }

@@ -5,8 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use ottla_protocol::ErrorCode;
-use ottla_protocol::MetadataMessage;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::messages::alter_partition_request::{self as request, BrokerState};
 use ottla_protocol::messages::alter_partition_response as response;
@@ -14,13 +12,14 @@ use ottla_protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, PartitionChangeRecord,
 };
 use ottla_protocol::private_tags::{FenceDuplicates, PrivateField};
+use ottla_protocol::{ErrorCode, MetadataRecord};
 
 use super::{Env, Run};
 use crate::election::{self, PartitionChange};
 use crate::image::convert::raw_ids;
 use crate::image::replay::NO_LEADER_CHANGE;
 use crate::image::{LeaderRecovery, PartitionImage, TopicImage};
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 /// Tags the request so that the controller bumps the partition epoch if it rejects the ISR change
 /// with INELIGIBLE_REPLICA.
@@ -41,7 +40,7 @@ fn fences_duplicates(request: &AlterPartitionRequest) -> bool {
 impl Run for AlterPartitionRequest {
     type Response = AlterPartitionResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, AlterPartitionResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, AlterPartitionResponse) {
         if self.topics.is_empty() {
             return (Vec::new(), AlterPartitionResponse::default());
         }
@@ -66,7 +65,7 @@ impl Run for AlterPartitionRequest {
                         leader_recovery_state: -1,
                         ..Default::default()
                     };
-                    records.push(VersionedMessage::new(
+                    records.push(VersionedRecord::new(
                         bump,
                         env.image.metadata_version().partition_record(),
                     ));
@@ -90,7 +89,7 @@ impl Run for AlterPartitionRequest {
 /// Usually the leader's metadata only lags, and the record changes nothing. But the epochs can also
 /// diverge: each node computes them during replay, and earlier releases did not bump them for a
 /// ClearElrRecord. Diverged epochs would block ISR changes forever.
-fn realign_epochs(env: &Env<'_, '_>, request: &AlterPartitionRequest) -> Vec<VersionedMessage> {
+fn realign_epochs(env: &Env<'_, '_>, request: &AlterPartitionRequest) -> Vec<VersionedRecord> {
     /// The controller reconciles its partition epoch with the leader's only if they differ by at
     /// most this much. Without a limit, one request could raise the epoch to `i32::MAX`.
     const DRIFT_MAX: u32 = 100;
@@ -109,7 +108,7 @@ fn realign_epochs(env: &Env<'_, '_>, request: &AlterPartitionRequest) -> Vec<Ver
                 // pending ISR change only when it sees a higher epoch.
                 record.partition_epoch =
                     state.partition_epoch.max(proposal.partition_epoch.saturating_add(1));
-                records.push(VersionedMessage::new(record, version));
+                records.push(VersionedRecord::new(record, version));
             }
         }
     }
@@ -120,15 +119,15 @@ fn realign_epochs(env: &Env<'_, '_>, request: &AlterPartitionRequest) -> Vec<Ver
 enum Altered {
     /// The partition keeps its leader. The first field is the PartitionChangeRecord to append, or
     /// `None` if nothing changed. The second field is the resulting partition state.
-    Isr(Option<VersionedMessage>, Box<PartitionImage>),
+    Isr(Option<VersionedRecord>, Box<PartitionImage>),
     /// Another member of the ISR becomes the leader.
-    HandedOver(VersionedMessage),
+    HandedOver(VersionedRecord),
 }
 
 fn partition_response(
     partition_index: i32,
     altered: Result<Altered, ErrorCode>,
-    records: &mut Vec<VersionedMessage>,
+    records: &mut Vec<VersionedRecord>,
 ) -> response::PartitionData {
     match altered {
         Ok(Altered::HandedOver(record)) => {
@@ -191,7 +190,7 @@ fn alter(
     change.recovery = LeaderRecovery::from_code(proposal.leader_recovery_state);
     let Some(record) = change.build() else { return Ok(Altered::Isr(None, Box::new(old.clone()))) };
     let after = match &record.record {
-        MetadataMessage::PartitionChange(body) => {
+        MetadataRecord::PartitionChange(body) => {
             old.changed_by(body).map_err(|_| ErrorCode::UnknownServerError)?
         }
         _ => old.clone(),

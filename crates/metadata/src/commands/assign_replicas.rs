@@ -13,7 +13,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 use super::{Env, Run, isr_updates};
 use crate::election::Departure;
 use crate::image::replay::NO_LEADER_CHANGE;
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 /// The directory assignments that an AssignReplicasToDirs request has changed so far. Maps each
 /// changed partition to the log directory ids of all its replicas.
@@ -22,7 +22,7 @@ type Pending = BTreeMap<(Uuid, PartitionIndex), Vec<Uuid>>;
 impl Run for AssignReplicasToDirsRequest {
     type Response = AssignReplicasToDirsResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, AssignReplicasToDirsResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, AssignReplicasToDirsResponse) {
         let sender = if env.image.metadata_version().has_directories() {
             env.broker(self.broker_id, self.broker_epoch)
         } else {
@@ -70,7 +70,7 @@ impl Run for AssignReplicasToDirsRequest {
                 directories: Some(directories),
                 ..Default::default()
             };
-            VersionedMessage::new(record, version)
+            VersionedRecord::new(record, version)
         };
         let mut records: Vec<_> = pending.into_iter().map(record).collect();
         records.extend(remove_incomplete(env, broker, &records));
@@ -85,8 +85,8 @@ impl Run for AssignReplicasToDirsRequest {
 fn remove_incomplete(
     env: &Env<'_, '_>,
     broker: BrokerId,
-    assignments: &[VersionedMessage],
-) -> Vec<VersionedMessage> {
+    assignments: &[VersionedRecord],
+) -> Vec<VersionedRecord> {
     let Some(image) = env.image_after(assignments) else { return Vec::new() };
     isr_updates::remove_replicas(env, &image, broker, |id, after| {
         let before = env.image.partition(id.topic, id.index)?;

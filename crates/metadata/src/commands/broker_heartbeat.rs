@@ -15,7 +15,7 @@ use super::{Env, Run};
 use crate::disk_report::DiskReport;
 use crate::early_fencing::Guards;
 use crate::image::BrokerRegistration;
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 use crate::unreadable_replicas::UnreadableReplicas;
 
 /// The value of a BrokerRegistrationChangeRecord's `fenced` field that unfences the broker.
@@ -35,7 +35,7 @@ enum State {
 impl Run for BrokerHeartbeatRequest {
     type Response = BrokerHeartbeatResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, BrokerHeartbeatResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, BrokerHeartbeatResponse) {
         let image = env.image;
         let id = BrokerId(self.broker_id);
         let Some(broker) = image.broker(id).filter(|broker| broker.epoch == self.broker_epoch)
@@ -158,7 +158,7 @@ fn records(
     broker: &BrokerRegistration,
     next: State,
     env: &Env<'_, '_>,
-) -> Vec<VersionedMessage> {
+) -> Vec<VersionedRecord> {
     let mut records = Vec::new();
     match (current_state(broker), next) {
         (State::Fenced, State::Unfenced) => {
@@ -208,7 +208,7 @@ fn records(
 fn change(
     broker: &BrokerRegistration,
     set: impl FnOnce(&mut BrokerRegistrationChangeRecord),
-) -> VersionedMessage {
+) -> VersionedRecord {
     let mut record = BrokerRegistrationChangeRecord {
         broker_id: broker.id.0,
         broker_epoch: broker.epoch,
@@ -221,7 +221,7 @@ fn change(
         record if record.in_controlled_shutdown != 0 => 1,
         _ => 0,
     };
-    VersionedMessage::new(record, version)
+    VersionedRecord::new(record, version)
 }
 
 /// Returns the log directories that are still online, if the heartbeat reports a newly failed

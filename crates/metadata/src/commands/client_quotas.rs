@@ -11,12 +11,12 @@ use super::request_limits::QUOTAS;
 use super::{Env, Run, append_item, invalid};
 use crate::command::CommandError;
 use crate::image::QuotaEntity;
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 impl Run for AlterClientQuotasRequest {
     type Response = AlterClientQuotasResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, AlterClientQuotasResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, AlterClientQuotasResponse) {
         let mut records = Vec::new();
         let mut entries = Vec::new();
         let changes = self.entries.iter().map(|entry| entry.ops.len().max(1)).sum();
@@ -44,7 +44,7 @@ impl Run for AlterClientQuotasRequest {
     }
 }
 
-fn alter(env: &Env<'_, '_>, entry: &EntryData) -> Result<Vec<VersionedMessage>, CommandError> {
+fn alter(env: &Env<'_, '_>, entry: &EntryData) -> Result<Vec<VersionedRecord>, CommandError> {
     let (entity, kind) = entity(entry)?;
     let current = env.image.quota(&entity);
     let mut records = Vec::new();
@@ -59,7 +59,7 @@ fn alter(env: &Env<'_, '_>, entry: &EntryData) -> Result<Vec<VersionedMessage>, 
             kind.validate(&op.key, value)?;
         }
         if known != wanted {
-            records.push(VersionedMessage::v0(entity.to_record(&op.key, wanted)));
+            records.push(VersionedRecord::v0(entity.to_record(&op.key, wanted)));
         }
     }
     Ok(records)

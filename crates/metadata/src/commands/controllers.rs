@@ -10,16 +10,13 @@ use ottla_protocol::messages::{
 
 use super::{Env, Run};
 use crate::image::{ControllerRegistration, Listener, VersionRange};
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 impl Run for ControllerRegistrationRequest {
     type Response = ControllerRegistrationResponse;
 
     /// Accepts any controller id, as Kafka does: registering does not make a node a voter.
-    fn run(
-        &self,
-        env: &mut Env<'_, '_>,
-    ) -> (Vec<VersionedMessage>, ControllerRegistrationResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, ControllerRegistrationResponse) {
         if !env.image.metadata_version().has_controller_registration() {
             let message = "controller registration requires metadata.version 15 (3.7-IV0) or later";
             let response = ControllerRegistrationResponse {
@@ -49,14 +46,14 @@ impl Run for ControllerRegistrationRequest {
             features: features.collect(),
         };
         let response = ControllerRegistrationResponse { error_message: None, ..Default::default() };
-        (vec![VersionedMessage::v0(controller.to_record())], response)
+        (vec![VersionedRecord::v0(controller.to_record())], response)
     }
 }
 
 impl Run for UnregisterControllerRequest {
     type Response = UnregisterControllerResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, UnregisterControllerResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, UnregisterControllerResponse) {
         let id = BrokerId(self.controller_id);
         let rejection = if !env.image.metadata_version().has_controller_unregistration() {
             let message =
@@ -83,6 +80,6 @@ impl Run for UnregisterControllerRequest {
         }
         let record = UnregisterControllerRecord { controller_id: id.0, ..Default::default() };
         let response = UnregisterControllerResponse { error_message: None, ..Default::default() };
-        (vec![VersionedMessage::v0(record)], response)
+        (vec![VersionedRecord::v0(record)], response)
     }
 }

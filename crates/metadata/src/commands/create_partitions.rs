@@ -17,12 +17,12 @@ use crate::command::CommandError;
 use crate::configs::effective_broker;
 use crate::image::TopicImage;
 use crate::placement::place;
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 impl Run for CreatePartitionsRequest {
     type Response = CreatePartitionsResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, CreatePartitionsResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, CreatePartitionsResponse) {
         let counts = count(self.topics.iter().map(|topic| &*topic.name));
         let broker = effective_broker(&env.config.broker, env.image, env.config.node_id);
         let mut records = Vec::new();
@@ -60,7 +60,7 @@ fn add(
     requested: &CreatePartitionsTopic,
     remaining: &mut usize,
     broker: &BrokerConfig,
-) -> Result<Vec<VersionedMessage>, CommandError> {
+) -> Result<Vec<VersionedRecord>, CommandError> {
     let image = env.image;
     mirror_topics::check_new_partitions(image, &requested.name, &requested.unknown_tagged_fields)?;
     let topic = image
@@ -90,7 +90,7 @@ fn add(
     for (index, replicas) in (current..).zip(assignments) {
         let partition = new_partition(env, index, replicas)?;
         let index = PartitionIndex(i32::try_from(index).unwrap_or(i32::MAX));
-        records.push(VersionedMessage::new(partition.to_record(topic.id, index, version), version));
+        records.push(VersionedRecord::new(partition.to_record(topic.id, index, version), version));
     }
     env.charge_mutations(new)?;
     Ok(records)

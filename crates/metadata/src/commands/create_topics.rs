@@ -22,13 +22,13 @@ use crate::configs::effective_broker;
 use crate::image::{ConfigMap, ConfigResource, LeaderRecovery, PartitionImage};
 use crate::names::{METADATA_TOPIC, validate_topic_name};
 use crate::placement::{default_directory, place};
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 use crate::remote_tombstones::RemoteTombstone;
 use crate::restored_topic::RestoredTopic;
 use crate::snapshot::topic_record;
 
 struct Created {
-    records: Vec<VersionedMessage>,
+    records: Vec<VersionedRecord>,
     result: CreatableTopicResult,
 }
 
@@ -74,7 +74,7 @@ fn describe_fully(overrides: &ConfigMap, broker: &BrokerConfig) -> Vec<Creatable
 impl Run for CreateTopicsRequest {
     type Response = CreateTopicsResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, CreateTopicsResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, CreateTopicsResponse) {
         let counts = count(self.topics.iter().map(|topic| &*topic.name));
         let request_error = request_error(self, env);
         let broker = effective_broker(&env.config.broker, env.image, env.config.node_id);
@@ -199,7 +199,7 @@ fn create(
             next_producer_id,
             ..Default::default()
         };
-        records.push(VersionedMessage::v0(record));
+        records.push(VersionedRecord::v0(record));
     }
     let resource = ConfigResource::topic(&topic.name);
     records.extend(configs.iter().map(|(key, value)| resource.config_record(key, Some(value))));
@@ -209,7 +209,7 @@ fn create(
         let mut partition = new_partition(env, index, replicas)?;
         partition.leader_epoch = restored.map_or(partition.leader_epoch, |it| it.leader_epoch);
         let index = PartitionIndex(i32::try_from(index).unwrap_or(i32::MAX));
-        records.push(VersionedMessage::new(partition.to_record(id, index, version), version));
+        records.push(VersionedRecord::new(partition.to_record(id, index, version), version));
     }
     // As with Kafka's policy, a violation comes after all other errors, and costs no quota.
     topic_limits::check_replication_factor(broker, &topic.name, factor)?;

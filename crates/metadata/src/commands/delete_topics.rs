@@ -14,12 +14,12 @@ use super::{Env, Run, invalid};
 use crate::command::CommandError;
 use crate::image::convert::text;
 use crate::image::{ConfigResource, TopicImage};
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 impl Run for DeleteTopicsRequest {
     type Response = DeleteTopicsResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, DeleteTopicsResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, DeleteTopicsResponse) {
         // Before version 6, the request has only topic names, in a separate field.
         let by_name = |name| DeleteTopicState { name: Some(name), ..Default::default() };
         let named = self.topic_names.iter().cloned().map(by_name);
@@ -61,7 +61,7 @@ impl Run for DeleteTopicsRequest {
                         continue;
                     }
                     let record = RemoveTopicRecord { topic_id: topic.id, ..Default::default() };
-                    records.push(VersionedMessage::v0(record));
+                    records.push(VersionedRecord::v0(record));
                     responses.push(DeletableTopicResult {
                         name: Some(text(&topic.name)),
                         error_message: None,

@@ -11,12 +11,12 @@ use super::{Env, Run, active, append_item};
 use crate::command::CommandError;
 use crate::election::{self, Election, PartitionChange};
 use crate::image::{PartitionId, PartitionImage, TopicImage};
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 impl Run for ElectLeadersRequest {
     type Response = ElectLeadersResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, ElectLeadersResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, ElectLeadersResponse) {
         let kind = match self.election_type {
             0 => Ok(Election::Preferred),
             1 => Ok(Election::Unclean),
@@ -64,7 +64,7 @@ impl Run for ElectLeadersRequest {
 fn elect_all(
     env: &Env<'_, '_>,
     kind: Election,
-    records: &mut Vec<VersionedMessage>,
+    records: &mut Vec<VersionedRecord>,
     results: &mut Vec<ReplicaElectionResult>,
 ) {
     for topic in env.image.topics() {
@@ -83,8 +83,8 @@ fn elect_all(
 
 fn partition_result(
     partition_id: i32,
-    elected: Result<VersionedMessage, CommandError>,
-    records: &mut Vec<VersionedMessage>,
+    elected: Result<VersionedRecord, CommandError>,
+    records: &mut Vec<VersionedRecord>,
 ) -> PartitionResult {
     let (error_code, error_message) = append_item(records, elected.map(|record| [record]));
     PartitionResult { partition_id, error_code, error_message, ..Default::default() }
@@ -95,7 +95,7 @@ fn elect(
     topic: Option<&TopicImage>,
     index: i32,
     kind: Election,
-) -> Result<VersionedMessage, CommandError> {
+) -> Result<VersionedRecord, CommandError> {
     let at = PartitionIndex(index);
     let unknown = || {
         CommandError::new(

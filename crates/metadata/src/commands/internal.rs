@@ -7,16 +7,16 @@ use super::{Env, isr_updates, tokens};
 use crate::bootstrap;
 use crate::command::{ControllerCommand, ControllerResponse};
 use crate::early_fencing::Guards;
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 /// Runs a command that the controller itself has scheduled.
 pub(crate) fn run_internal(
     command: ControllerCommand,
     env: &mut Env<'_, '_>,
-) -> (Vec<VersionedMessage>, ControllerResponse) {
+) -> (Vec<VersionedRecord>, ControllerResponse) {
     let records = match command {
         ControllerCommand::Activate => activate(env),
-        ControllerCommand::NoOp => vec![VersionedMessage::v0(m::NoOpRecord::default())],
+        ControllerCommand::NoOp => vec![VersionedRecord::v0(m::NoOpRecord::default())],
         ControllerCommand::FenceStale => fence_stale(env),
         ControllerCommand::ExpireTokens => tokens::remove_expired(env),
         _ => Vec::new(),
@@ -26,7 +26,7 @@ pub(crate) fn run_internal(
 
 /// Aborts any metadata transaction that the previous controller left open. Also writes the
 /// bootstrap records if the cluster has no finalized feature levels yet.
-fn activate(env: &Env<'_, '_>) -> Vec<VersionedMessage> {
+fn activate(env: &Env<'_, '_>) -> Vec<VersionedRecord> {
     let mut records = Vec::new();
     if env.in_transaction {
         records.push(bootstrap::abort_transaction("the active controller changed"));
@@ -37,7 +37,7 @@ fn activate(env: &Env<'_, '_>) -> Vec<VersionedMessage> {
     records
 }
 
-fn fence_stale(env: &mut Env<'_, '_>) -> Vec<VersionedMessage> {
+fn fence_stale(env: &mut Env<'_, '_>) -> Vec<VersionedRecord> {
     let stale = env.heartbeats.stale(env.image, env.ctx.now.monotonic, env.config.session_timeout);
     let guards = Guards { image: env.image, config: env.config, disks: env.disks };
     // Fence only one broker per command. If several brokers have failed, the next command then sees

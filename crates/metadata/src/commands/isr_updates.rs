@@ -11,11 +11,11 @@ use ottla_protocol::messages as m;
 use super::Env;
 use crate::election::{self, Departure, Election, PartitionChange};
 use crate::image::{BrokerRegistration, Image, Indexed, PartitionId, PartitionImage};
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 use crate::recovery;
 
-pub(super) fn fence_record(broker: &BrokerRegistration) -> VersionedMessage {
-    VersionedMessage::v0(m::BrokerRegistrationChangeRecord {
+pub(super) fn fence_record(broker: &BrokerRegistration) -> VersionedRecord {
+    VersionedRecord::v0(m::BrokerRegistrationChangeRecord {
         broker_id: broker.id.0,
         broker_epoch: broker.epoch,
         fenced: 1,
@@ -25,7 +25,7 @@ pub(super) fn fence_record(broker: &BrokerRegistration) -> VersionedMessage {
 
 /// Removes a fenced or stopping broker from all ISRs. The controller assumes that the broker has
 /// lost no records, so its replicas may join the ELR.
-pub(super) fn remove_broker(env: &Env<'_, '_>, id: BrokerId) -> Vec<VersionedMessage> {
+pub(super) fn remove_broker(env: &Env<'_, '_>, id: BrokerId) -> Vec<VersionedRecord> {
     remove_replicas(env, env.image, id, |_, _| Some(Departure::Clean))
 }
 
@@ -35,7 +35,7 @@ pub(super) fn remove_failed_directories(
     env: &Env<'_, '_>,
     id: BrokerId,
     failed: &[Uuid],
-) -> Vec<VersionedMessage> {
+) -> Vec<VersionedRecord> {
     remove_replicas(env, env.image, id, |_, partition| {
         let is_there = partition.directory_of(id).is_some_and(|dir| failed.contains(&dir));
         (is_there && partition.replicas.len() > 1).then_some(Departure::Clean)
@@ -50,7 +50,7 @@ pub(super) fn remove_replicas(
     image: &Image,
     id: BrokerId,
     departure: impl Fn(PartitionId, &PartitionImage) -> Option<Departure>,
-) -> Vec<VersionedMessage> {
+) -> Vec<VersionedRecord> {
     let mut records = Vec::new();
     for topic in image.topics() {
         let min_isr = election::min_isr(image, &topic.name, env.config.min_insync_replicas);
@@ -89,7 +89,7 @@ pub(super) fn remove_replicas(
 }
 
 /// Elects leaders for the leaderless partitions with a replica on a broker that is being unfenced.
-pub(super) fn elect_on_unfence(env: &Env<'_, '_>, id: BrokerId) -> Vec<VersionedMessage> {
+pub(super) fn elect_on_unfence(env: &Env<'_, '_>, id: BrokerId) -> Vec<VersionedRecord> {
     let (image, config) = (env.image, env.config);
     let hosted = image.leaderless_partitions().filter(|one| one.partition.replicas.contains(&id));
     let elect = |Indexed { id: PartitionId { index, .. }, topic, partition }| {
@@ -110,8 +110,8 @@ pub(super) fn elect_on_unfence(env: &Env<'_, '_>, id: BrokerId) -> Vec<Versioned
 pub(super) fn elect_recovered(
     env: &mut Env<'_, '_>,
     broker: BrokerId,
-    earlier: &[VersionedMessage],
-) -> Vec<VersionedMessage> {
+    earlier: &[VersionedRecord],
+) -> Vec<VersionedRecord> {
     let now = env.ctx.now.monotonic;
     if !earlier.is_empty() {
         env.recovery.scan_soon(broker);

@@ -41,7 +41,7 @@ use crate::healing::Healer;
 use crate::heartbeats::Heartbeats;
 use crate::image::{BrokerRegistration, Image};
 use crate::placement::is_cordoned;
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 use crate::recovery::Recovery;
 use crate::unreadable_replicas::ReadFailures;
 
@@ -60,7 +60,7 @@ pub(crate) struct Env<'a, 'c> {
     pub(crate) visible: &'a Image,
     pub(crate) in_transaction: bool,
     pub(crate) config: &'a ControllerConfig,
-    pub(crate) bootstrap: &'a [VersionedMessage],
+    pub(crate) bootstrap: &'a [VersionedRecord],
     pub(crate) heartbeats: &'a mut Heartbeats,
     pub(crate) detector: &'a mut Detector,
     pub(crate) disks: &'a mut Disks,
@@ -73,7 +73,7 @@ pub(crate) struct Env<'a, 'c> {
 /// A request that the controller handles.
 pub(crate) trait Run {
     type Response;
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, Self::Response);
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, Self::Response);
 }
 
 impl Env<'_, '_> {
@@ -86,7 +86,7 @@ impl Env<'_, '_> {
 
     /// Returns a copy of the image with `records` applied. A command uses it to build further
     /// records that depend on `records`.
-    fn image_after(&self, records: &[VersionedMessage]) -> Option<Image> {
+    fn image_after(&self, records: &[VersionedRecord]) -> Option<Image> {
         let mut image = self.image.clone();
         records.iter().try_for_each(|record| image.replay(&record.record)).ok()?;
         Some(image)
@@ -114,8 +114,8 @@ fn invalid(message: impl Into<String>) -> CommandError {
 /// Adds the records for one item of a request, such as a topic, to `records` if the item succeeded.
 /// Returns the error code and message for the item's entry in the response.
 fn append_item(
-    records: &mut Vec<VersionedMessage>,
-    item: Result<impl IntoIterator<Item = VersionedMessage>, CommandError>,
+    records: &mut Vec<VersionedRecord>,
+    item: Result<impl IntoIterator<Item = VersionedRecord>, CommandError>,
 ) -> (i16, Option<ByteString>) {
     match item {
         Ok(added) => {

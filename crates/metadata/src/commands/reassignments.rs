@@ -21,7 +21,7 @@ use crate::controller::ControllerConfig;
 use crate::election::{self, PartitionChange};
 use crate::image::convert::raw_ids;
 use crate::image::{Image, PartitionImage, TopicImage};
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 impl Run for AlterPartitionReassignmentsRequest {
     type Response = AlterPartitionReassignmentsResponse;
@@ -29,7 +29,7 @@ impl Run for AlterPartitionReassignmentsRequest {
     fn run(
         &self,
         env: &mut Env<'_, '_>,
-    ) -> (Vec<VersionedMessage>, AlterPartitionReassignmentsResponse) {
+    ) -> (Vec<VersionedRecord>, AlterPartitionReassignmentsResponse) {
         let mut records = Vec::new();
         let mut responses = Vec::new();
         let changes = self.topics.iter().map(|topic| topic.partitions.len()).sum();
@@ -83,7 +83,7 @@ pub(crate) fn reassign(
     index: PartitionIndex,
     target: Option<&[i32]>,
     factor_may_change: bool,
-) -> Result<Option<VersionedMessage>, CommandError> {
+) -> Result<Option<VersionedRecord>, CommandError> {
     let partition = topic.partition(index).ok_or_else(unknown_partition)?;
     let min_isr = election::min_isr(image, &topic.name, config.min_insync_replicas);
     let mut change = PartitionChange::new(image, topic, index, partition, min_isr);
@@ -143,7 +143,7 @@ impl Run for ListPartitionReassignmentsRequest {
     fn run(
         &self,
         env: &mut Env<'_, '_>,
-    ) -> (Vec<VersionedMessage>, ListPartitionReassignmentsResponse) {
+    ) -> (Vec<VersionedRecord>, ListPartitionReassignmentsResponse) {
         let describe = |(index, partition): (PartitionIndex, &PartitionImage)| {
             list_response::OngoingPartitionReassignment {
                 partition_index: index.0,

@@ -15,7 +15,7 @@ use crate::features::KRAFT_VERSION;
 use crate::image::{BrokerRegistration, Image, Listener, PartitionImage, VersionRange};
 use crate::metadata_end::MetadataEnd;
 use crate::placement::{MIGRATING_DIRECTORY, RESERVED_DIRECTORIES, UNASSIGNED_DIRECTORY};
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 use crate::recovery_history::PastRecovery;
 use crate::synced_topics::SyncedTopics;
 
@@ -25,7 +25,7 @@ const NO_INTACT_EPOCH: i64 = -1;
 impl Run for BrokerRegistrationRequest {
     type Response = BrokerRegistrationResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, BrokerRegistrationResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, BrokerRegistrationResponse) {
         if let Err(code) =
             check(self, env).and_then(|()| mirror_topics::check_registration(self, env))
         {
@@ -77,7 +77,7 @@ impl Run for BrokerRegistrationRequest {
         }
         let version = env.image.metadata_version();
         let record =
-            VersionedMessage::new(broker.to_record(version), version.register_broker_record());
+            VersionedRecord::new(broker.to_record(version), version.register_broker_record());
         records.push(record);
         env.heartbeats.touch(id, broker.epoch, env.ctx.now.monotonic, Offset::NONE);
         (records, BrokerRegistrationResponse { broker_epoch: broker.epoch, ..Default::default() })

@@ -17,7 +17,7 @@ use super::{Env, Run, append_item};
 use crate::command::CommandError;
 use crate::image::ScramCredential;
 use crate::image::convert::text;
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 /// The allowed SCRAM iteration counts: fewer weaken the hash, and more slow down authentication.
 const ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16384;
@@ -30,9 +30,8 @@ impl Run for AlterUserScramCredentialsRequest {
     fn run(
         &self,
         env: &mut Env<'_, '_>,
-    ) -> (Vec<VersionedMessage>, AlterUserScramCredentialsResponse) {
-        let mut users: BTreeMap<&str, Result<Vec<VersionedMessage>, CommandError>> =
-            BTreeMap::new();
+    ) -> (Vec<VersionedRecord>, AlterUserScramCredentialsResponse) {
+        let mut users: BTreeMap<&str, Result<Vec<VersionedRecord>, CommandError>> = BTreeMap::new();
         let mut seen = BTreeSet::new();
         let size_check = CREDENTIALS.check(self.deletions.len() + self.upsertions.len());
         let deletions = self.deletions.iter().map(|d| (&*d.name, d.mechanism, None));
@@ -72,7 +71,7 @@ fn alter(
     user: &str,
     mechanism: i8,
     upsertion: Option<&ScramCredentialUpsertion>,
-) -> Result<VersionedMessage, CommandError> {
+) -> Result<VersionedRecord, CommandError> {
     let unacceptable =
         |message: &str| Err(CommandError::new(ErrorCode::UnacceptableCredential, message));
     if !env.image.metadata_version().has_scram() {
@@ -93,7 +92,7 @@ fn alter(
         }
         let record =
             RemoveUserScramCredentialRecord { name: text(user), mechanism, ..Default::default() };
-        return Ok(VersionedMessage::v0(record));
+        return Ok(VersionedRecord::v0(record));
     };
     if upsertion.salted_password.is_empty() {
         return unacceptable("the salted password is empty");
@@ -106,7 +105,7 @@ fn alter(
 
 /// Builds the UserScramCredentialRecord for an upsertion that is already validated.
 #[must_use]
-pub fn scram_record(upsertion: &ScramCredentialUpsertion) -> VersionedMessage {
+pub fn scram_record(upsertion: &ScramCredentialUpsertion) -> VersionedRecord {
     let hash = Hash::from_code(upsertion.mechanism).unwrap_or(Hash::Sha256);
     let iterations = u32::try_from(upsertion.iterations).unwrap_or_default();
     let salted = (upsertion.salt.to_vec(), iterations);
@@ -117,5 +116,5 @@ pub fn scram_record(upsertion: &ScramCredentialUpsertion) -> VersionedMessage {
         server_key: Bytes::copy_from_slice(keys.server_key.reveal()),
         iterations: upsertion.iterations,
     };
-    VersionedMessage::v0(credential.to_record(upsertion.mechanism, &upsertion.name))
+    VersionedRecord::v0(credential.to_record(upsertion.mechanism, &upsertion.name))
 }

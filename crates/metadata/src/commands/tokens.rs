@@ -12,7 +12,7 @@ use ottla_security::{Authorizer, Secret, principal};
 use super::{Env, Run};
 use crate::image::DelegationToken;
 use crate::image::convert::text;
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 use crate::tokens::token_hmac;
 
 /// The `delegation.token.*` settings and the current wall-clock time.
@@ -46,7 +46,7 @@ fn settings(env: &Env<'_, '_>) -> Result<Settings, ErrorCode> {
 impl Run for CreateDelegationTokenRequest {
     type Response = CreateDelegationTokenResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, CreateDelegationTokenResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, CreateDelegationTokenResponse) {
         let requester = env.ctx.principal.to_owned();
         let owner = match (&self.owner_principal_type, &self.owner_principal_name) {
             // If the request names no owner, the requester owns the token (KIP-373).
@@ -97,7 +97,7 @@ impl Run for CreateDelegationTokenRequest {
         response.max_timestamp_ms = token.max;
         response.hmac = token_hmac(&settings.secret, &id).into();
         response.token_id = text(&id);
-        (vec![VersionedMessage::v0(token.to_record(&id))], response)
+        (vec![VersionedRecord::v0(token.to_record(&id))], response)
     }
 }
 
@@ -146,7 +146,7 @@ fn check_not_expired(settings: &Settings, token: &DelegationToken) -> Result<(),
 impl Run for RenewDelegationTokenRequest {
     type Response = RenewDelegationTokenResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, RenewDelegationTokenResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, RenewDelegationTokenResponse) {
         let renewed = settings(env).and_then(|settings| {
             let (id, mut token) = find_token(env, &settings, &self.hmac)?;
             check_not_expired(&settings, &token)?;
@@ -158,7 +158,7 @@ impl Run for RenewDelegationTokenRequest {
                 requested => requested.min(settings.expiry_ms),
             };
             token.expires = token.max.min(settings.now_ms.saturating_add(period));
-            Ok((token.expires, VersionedMessage::v0(token.to_record(&id))))
+            Ok((token.expires, VersionedRecord::v0(token.to_record(&id))))
         });
         let (error_code, expiry_timestamp_ms, records) = outcome(renewed);
         let response =
@@ -170,7 +170,7 @@ impl Run for RenewDelegationTokenRequest {
 impl Run for ExpireDelegationTokenRequest {
     type Response = ExpireDelegationTokenResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, ExpireDelegationTokenResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, ExpireDelegationTokenResponse) {
         let expired = settings(env).and_then(|settings| {
             let (id, mut token) = find_token(env, &settings, &self.hmac)?;
             let latest = latest_expiry(env, &token)?;
@@ -180,7 +180,7 @@ impl Run for ExpireDelegationTokenRequest {
             check_not_expired(&settings, &token)?;
             let at = settings.now_ms.saturating_add(self.expiry_time_period_ms);
             token.expires = latest.min(at);
-            Ok((token.expires, VersionedMessage::v0(token.to_record(&id))))
+            Ok((token.expires, VersionedRecord::v0(token.to_record(&id))))
         });
         let (error_code, expiry_timestamp_ms, records) = outcome(expired);
         let response =
@@ -189,21 +189,19 @@ impl Run for ExpireDelegationTokenRequest {
     }
 }
 
-fn outcome(
-    changed: Result<(i64, VersionedMessage), ErrorCode>,
-) -> (i16, i64, Vec<VersionedMessage>) {
+fn outcome(changed: Result<(i64, VersionedRecord), ErrorCode>) -> (i16, i64, Vec<VersionedRecord>) {
     match changed {
         Ok((at, record)) => (ErrorCode::None.code(), at, vec![record]),
         Err(error) => (error.code(), -1, Vec::new()),
     }
 }
 
-fn removal(id: &str) -> VersionedMessage {
-    VersionedMessage::v0(RemoveDelegationTokenRecord { token_id: text(id), ..Default::default() })
+fn removal(id: &str) -> VersionedRecord {
+    VersionedRecord::v0(RemoveDelegationTokenRecord { token_id: text(id), ..Default::default() })
 }
 
 /// Builds the records that remove all expired tokens.
-pub(super) fn remove_expired(env: &Env<'_, '_>) -> Vec<VersionedMessage> {
+pub(super) fn remove_expired(env: &Env<'_, '_>) -> Vec<VersionedRecord> {
     let now_ms = env.ctx.now.wall.0;
     let is_expired = |token: &DelegationToken| token.expires < now_ms;
     let expired = env.image.delegation_tokens().filter(|(_, token)| is_expired(token));

@@ -7,10 +7,10 @@ use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use super::Env;
 use crate::election::{self, Election, PartitionChange};
 use crate::image::BrokerRegistration;
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 /// Returns the elections for the partitions that `leader` has reported.
-pub(super) fn replace(env: &mut Env<'_, '_>, leader: BrokerId) -> Vec<VersionedMessage> {
+pub(super) fn replace(env: &mut Env<'_, '_>, leader: BrokerId) -> Vec<VersionedRecord> {
     let mut records = Vec::new();
     for partition in env.read_failures.due_moves(leader) {
         if let Some(record) = elect_successor(env, partition, leader) {
@@ -25,7 +25,7 @@ fn elect_successor(
     env: &Env<'_, '_>,
     (topic_id, index): (Uuid, PartitionIndex),
     leader: BrokerId,
-) -> Option<VersionedMessage> {
+) -> Option<VersionedRecord> {
     let topic = env.image.topic_by_id(topic_id)?;
     let partition = topic.partition(index).filter(|partition| partition.leader == leader)?;
     let is_unusable = |id: BrokerId| env.read_failures.is_unusable((topic_id, index), id);

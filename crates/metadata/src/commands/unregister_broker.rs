@@ -10,12 +10,12 @@ use ottla_protocol::messages::{
 use super::isr_updates::remove_replicas;
 use super::{Env, Run};
 use crate::election::Departure;
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 impl Run for UnregisterBrokerRequest {
     type Response = UnregisterBrokerResponse;
 
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, UnregisterBrokerResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, UnregisterBrokerResponse) {
         let id = BrokerId(self.broker_id);
         let Some(broker) = env.image.broker(id) else {
             let message = format!("broker {id} is not registered");
@@ -27,7 +27,7 @@ impl Run for UnregisterBrokerRequest {
             return (Vec::new(), response);
         };
         let mut records = remove_replicas(env, env.image, id, |_, _| Some(Departure::Unclean));
-        records.push(VersionedMessage::v0(UnregisterBrokerRecord {
+        records.push(VersionedRecord::v0(UnregisterBrokerRecord {
             broker_id: id.0,
             broker_epoch: broker.epoch,
             ..Default::default()

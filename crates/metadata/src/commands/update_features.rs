@@ -14,7 +14,7 @@ use crate::command::CommandError;
 use crate::features::{self, ELR_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
 use crate::image::ConfigResource;
 use crate::image::convert::text;
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 /// The values of the `UpgradeType` field in an UpdateFeatures request (KIP-778).
 const UPGRADE: i8 = 1;
@@ -38,7 +38,7 @@ impl Run for UpdateFeaturesRequest {
 
     /// Applies all updates or none, and responds with the first error. Before version 2, a
     /// successful response also has a result for each feature.
-    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedMessage>, UpdateFeaturesResponse) {
+    fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, UpdateFeaturesResponse) {
         let mut names = BTreeSet::new();
         let mut records = Vec::new();
         // metadata.version goes first, because the other features depend on its new level.
@@ -87,7 +87,7 @@ fn apply(
     env: &Env<'_, '_>,
     update: &FeatureUpdateKey,
     proposal: Proposal,
-) -> Result<Vec<VersionedMessage>, CommandError> {
+) -> Result<Vec<VersionedRecord>, CommandError> {
     let invalid =
         |message: String| Err(CommandError::new(ErrorCode::InvalidUpdateVersion, message));
     let (name, level) = (&*update.feature, update.max_version_level);
@@ -153,7 +153,7 @@ fn apply(
     }
     let record =
         FeatureLevelRecord { name: text(name), feature_level: level, ..Default::default() };
-    let mut records = vec![VersionedMessage::v0(record)];
+    let mut records = vec![VersionedRecord::v0(record)];
     if name == ELR_VERSION && level > 0 {
         records.append(&mut enable_elr(env, proposal.version)?);
     }
@@ -197,7 +197,7 @@ pub(super) fn check_voters_registered(env: &Env<'_, '_>) -> Result<(), CommandEr
 fn enable_elr(
     env: &Env<'_, '_>,
     version: MetadataVersion,
-) -> Result<Vec<VersionedMessage>, CommandError> {
+) -> Result<Vec<VersionedRecord>, CommandError> {
     const KEY: &str = "min.insync.replicas";
     if !version.has_elr() {
         let message = format!(

@@ -12,7 +12,7 @@ use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 
 use crate::image::{ConfigResource, Image};
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 pub(crate) const KEY: &str = "ottla.self.healing.state";
 
@@ -50,7 +50,7 @@ impl Ledger {
 
     /// Builds the ConfigRecord that stores the state of the controller's automatic reassignments.
     /// If `ledger` is `None`, the record deletes that state.
-    pub(super) fn record(ledger: Option<&Self>) -> VersionedMessage {
+    pub(super) fn record(ledger: Option<&Self>) -> VersionedRecord {
         ConfigResource::default_broker().config_record(KEY, ledger.map(Self::to_text).as_deref())
     }
 

@@ -31,7 +31,7 @@ use crate::configs::effective_broker;
 use crate::controller::ControllerConfig;
 use crate::image::{ConfigResource, Image};
 use crate::placement::is_cordoned;
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 /// The controller checks its automatic reassignments every `BUSY_INTERVAL` while it is planning or
 /// running any. Otherwise, it checks at least every `IDLE_INTERVAL` whether any are needed.
@@ -54,7 +54,7 @@ const CHANGES_MAX: usize = 1000;
 #[derive(Debug, Default)]
 pub struct HealingResult {
     /// The records that the caller must append to the metadata log atomically.
-    pub records: Vec<VersionedMessage>,
+    pub records: Vec<VersionedRecord>,
     /// Log messages that describe the reassignment plans that the controller has just adopted.
     pub events: Vec<String>,
     /// A warning that explains why the controller cannot reassign replicas automatically. It is

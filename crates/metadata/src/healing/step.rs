@@ -17,7 +17,7 @@ use crate::controller::ControllerConfig;
 use crate::image::convert::raw_ids;
 use crate::image::{ConfigResource, Image};
 use crate::placement::is_cordoned;
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 const RATE: &str = "follower.replication.throttled.rate";
 const THROTTLED_REPLICAS: &str = "follower.replication.throttled.replicas";
@@ -34,7 +34,7 @@ pub(super) struct Step<'a> {
     pub(super) config: &'a ControllerConfig,
     pub(super) ledger: Ledger,
     stored: Option<Ledger>,
-    records: Vec<VersionedMessage>,
+    records: Vec<VersionedRecord>,
 }
 
 impl<'a> Step<'a> {
@@ -192,7 +192,7 @@ impl<'a> Step<'a> {
     /// Ends one run of the controller's automatic reassignment task. Updates the brokers' throttle
     /// rates and the task's stored state. Returns all records that the run produced, and the new
     /// state.
-    pub(super) fn finish(mut self, settings: Settings) -> (Vec<VersionedMessage>, Option<Ledger>) {
+    pub(super) fn finish(mut self, settings: Settings) -> (Vec<VersionedRecord>, Option<Ledger>) {
         let moved = std::mem::take(&mut self.records);
         let destinations: BTreeSet<_> =
             self.ledger.moves.iter().map(|own_move| own_move.destination).collect();
@@ -277,7 +277,7 @@ impl<'a> Step<'a> {
 
     /// Applies `record` to the working image and adds it to the step's records. A record that fails
     /// to apply is dropped.
-    fn push(&mut self, record: Option<VersionedMessage>) {
+    fn push(&mut self, record: Option<VersionedRecord>) {
         let Some(record) = record else { return };
         if self.image.replay(&record.record).is_ok() {
             self.records.push(record);

@@ -17,7 +17,7 @@ use super::{
     Listener, PartitionImage, QuotaEntity, ReplayError, ScramCredential, VersionRange,
 };
 use crate::features::MetadataVersion;
-use crate::record::VersionedMessage;
+use crate::record::VersionedRecord;
 
 pub(crate) fn ids(raw: &[i32]) -> Vec<BrokerId> {
     raw.iter().copied().map(BrokerId).collect()
@@ -237,8 +237,8 @@ impl ConfigResource {
     /// `None`.
     #[must_use]
     #[doc(hidden)]
-    pub fn config_record(&self, key: &str, value: Option<&str>) -> VersionedMessage {
-        VersionedMessage::v0(m::ConfigRecord {
+    pub fn config_record(&self, key: &str, value: Option<&str>) -> VersionedRecord {
+        VersionedRecord::v0(m::ConfigRecord {
             resource_type: self.kind,
             resource_name: text(&self.name),
             name: text(key),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, PartitionIndex};
 use ottla_protocol::messages as m;
-use ottla_protocol::{MetadataMessage, Uuid};
+use ottla_protocol::{MetadataRecord, Uuid};
 
 use super::convert::{acl_from_record, directories, ids, recovery, set_or_remove};
 use super::{
@@ -76,8 +76,8 @@ impl Image {
     ///
     /// Fails if the record is inconsistent with the image, which then stays unchanged.
     #[doc(hidden)]
-    pub fn replay(&mut self, record: &MetadataMessage) -> Result<(), ReplayError> {
-        use MetadataMessage as R;
+    pub fn replay(&mut self, record: &MetadataRecord) -> Result<(), ReplayError> {
+        use MetadataRecord as R;
         match record {
             R::Topic(record) => self.topic_record(record)?,
             R::RemoveTopic(record) => self.remove_topic_record(record.topic_id)?,
@@ -217,24 +217,24 @@ impl Image {
         }
     }
 
-    fn apply_node(&mut self, record: &MetadataMessage) -> Result<(), ReplayError> {
+    fn apply_node(&mut self, record: &MetadataRecord) -> Result<(), ReplayError> {
         let name = record.name();
         match record {
-            MetadataMessage::RegisterBroker(record) => {
+            MetadataRecord::RegisterBroker(record) => {
                 let broker = BrokerRegistration::from_record(record);
                 self.brokers.insert(broker.id, Arc::new(broker));
             }
-            MetadataMessage::UnregisterBroker(record) => {
+            MetadataRecord::UnregisterBroker(record) => {
                 self.registered(name, record.broker_id, record.broker_epoch)?;
                 self.brokers.remove(&BrokerId(record.broker_id));
             }
-            MetadataMessage::FenceBroker(record) => {
+            MetadataRecord::FenceBroker(record) => {
                 self.registered(name, record.id, record.epoch)?.fenced = true;
             }
-            MetadataMessage::UnfenceBroker(record) => {
+            MetadataRecord::UnfenceBroker(record) => {
                 self.registered(name, record.id, record.epoch)?.fenced = false;
             }
-            MetadataMessage::BrokerRegistrationChange(record) => {
+            MetadataRecord::BrokerRegistrationChange(record) => {
                 let broker = self.registered(name, record.broker_id, record.broker_epoch)?;
                 match record.fenced {
                     1.. => broker.fenced = true,
@@ -249,11 +249,11 @@ impl Image {
                     broker.cordoned_dirs = Some(cordoned.clone());
                 }
             }
-            MetadataMessage::RegisterController(record) => {
+            MetadataRecord::RegisterController(record) => {
                 let controller = ControllerRegistration::from_record(record);
                 self.controllers.insert(controller.id, Arc::new(controller));
             }
-            MetadataMessage::UnregisterController(record) => {
+            MetadataRecord::UnregisterController(record) => {
                 self.controllers.remove(&BrokerId(record.controller_id));
             }
             _ => {}
@@ -272,26 +272,26 @@ impl Image {
         found.map(Arc::make_mut).ok_or(ReplayError::UnknownBroker { record, id, epoch })
     }
 
-    fn apply_security(&mut self, record: &MetadataMessage) {
+    fn apply_security(&mut self, record: &MetadataRecord) {
         match record {
-            MetadataMessage::UserScramCredential(record) => {
+            MetadataRecord::UserScramCredential(record) => {
                 let key = (record.mechanism, Arc::from(&*record.name));
                 self.scram.insert(key, Arc::new(ScramCredential::from_record(record)));
             }
-            MetadataMessage::RemoveUserScramCredential(record) => {
+            MetadataRecord::RemoveUserScramCredential(record) => {
                 self.scram.remove(&(record.mechanism, Arc::from(&*record.name)));
             }
-            MetadataMessage::AccessControlEntry(record) => {
+            MetadataRecord::AccessControlEntry(record) => {
                 self.rules.insert(acl_from_record(record));
             }
-            MetadataMessage::RemoveAccessControlEntry(record) => {
+            MetadataRecord::RemoveAccessControlEntry(record) => {
                 self.rules.remove(record.id);
             }
-            MetadataMessage::DelegationToken(record) => {
+            MetadataRecord::DelegationToken(record) => {
                 let token = Arc::new(DelegationToken::from_record(record));
                 self.tokens.insert(Arc::from(&*record.token_id), token);
             }
-            MetadataMessage::RemoveDelegationToken(record) => {
+            MetadataRecord::RemoveDelegationToken(record) => {
                 self.tokens.remove::<str>(&record.token_id);
             }
             _ => {}

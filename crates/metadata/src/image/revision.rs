@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use ottla_protocol::{MetadataMessage, Uuid};
+use ottla_protocol::{MetadataRecord, Uuid};
 
 use super::Image;
 use super::difference::changed;
@@ -29,8 +29,8 @@ pub struct TopicNames(OrdMap<Arc<str>, Uuid>);
 
 impl Image {
     /// Replaces the revision of the part that `record` has changed.
-    pub(super) fn revise(&mut self, record: &MetadataMessage) {
-        use MetadataMessage as R;
+    pub(super) fn revise(&mut self, record: &MetadataRecord) {
+        use MetadataRecord as R;
         let revision = match record {
             R::Topic(_) | R::RemoveTopic(_) | R::Partition(_) => &mut self.placement_revision,
             R::PartitionChange(change) if change.replicas.is_some() => &mut self.placement_revision,

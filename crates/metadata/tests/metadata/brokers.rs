@@ -4,7 +4,7 @@ use ottla_fixtures::controller::{CLUSTER, Cluster, dir, incarnation, registratio
 use ottla_metadata::{ControllerCommand, LeaderRecovery, MetadataEnd};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionIndex};
 use ottla_protocol::messages as m;
-use ottla_protocol::{MetadataMessage, Uuid};
+use ottla_protocol::{MetadataRecord, Uuid};
 
 const P0: PartitionIndex = PartitionIndex(0);
 
@@ -121,14 +121,14 @@ fn a_lone_broker_shuts_down_and_comes_back_as_in_kafka() {
     let request = m::BrokerHeartbeatRequest { want_shut_down: true, ..cluster.heartbeat(1) };
     let records = cluster.records(request.clone());
     let [change, partition] = records.as_slice() else { panic!("{records:?}") };
-    let MetadataMessage::BrokerRegistrationChange(body) = &change.record else { panic!() };
+    let MetadataRecord::BrokerRegistrationChange(body) = &change.record else { panic!() };
     assert_eq!((change.version, body.fenced, body.in_controlled_shutdown), (1, 0, 1));
-    let MetadataMessage::PartitionChange(body) = &partition.record else { panic!() };
+    let MetadataRecord::PartitionChange(body) = &partition.record else { panic!() };
     assert_eq!((body.isr.as_deref(), body.leader), (Some(&[][..]), -1));
     assert_eq!(body.eligible_leader_replicas.as_deref(), Some(&[1][..]));
     assert_eq!(body.last_known_elr.as_deref(), Some(&[1][..]));
     let records = cluster.records(request);
-    let [MetadataMessage::BrokerRegistrationChange(body)] =
+    let [MetadataRecord::BrokerRegistrationChange(body)] =
         &records.iter().map(|r| r.record.clone()).collect::<Vec<_>>()[..]
     else {
         panic!("{records:?}")

@@ -76,7 +76,7 @@ fn metadata_version_can_be_downgraded_unless_the_format_changed() {
             feature_level: from,
             ..Default::default()
         };
-        cluster.append(&[ottla_metadata::VersionedMessage::v0(level)]);
+        cluster.append(&[ottla_metadata::VersionedRecord::v0(level)]);
         let response: m::UpdateFeaturesResponse =
             cluster.request(update("metadata.version", to, 2));
         assert_eq!(response.error_code, code, "{from} to {to}");
@@ -312,7 +312,7 @@ fn a_delayed_duplicate_of_a_rejected_proposal_is_not_committed() {
 #[test]
 fn directories_are_not_assigned_before_the_metadata_version_supports_them() {
     let levels = [("metadata.version", 16), ("eligible.leader.replicas.version", 0)];
-    let bootstrap = ottla_metadata::bootstrap::format_records(&levels);
+    let bootstrap = ottla_metadata::bootstrap::feature_records(&levels);
     let mut cluster = Cluster::with(ottla_metadata::ControllerConfig {
         bootstrap,
         ..ottla_fixtures::controller::config()
@@ -333,7 +333,7 @@ fn a_leader_whose_partition_epoch_has_drifted_agrees_with_the_controller_after_o
         let mut leaders_image = cluster.image().clone();
         let drifted =
             m::PartitionRecord { partition_epoch, ..cluster.partition().to_record(id, P0, 2) };
-        leaders_image.apply(&drifted.into()).unwrap();
+        leaders_image.replay(&drifted.into()).unwrap();
 
         let leader = (1, cluster.heartbeat(1).broker_epoch);
         let proposal = ap::PartitionData { partition_epoch, ..isr(&[leader, (2, -1)]) };

@@ -131,7 +131,7 @@ fn a_clear_elr_record_bumps_the_epochs_of_the_partitions_that_it_changes() {
     let mut cluster = Cluster::brokers(&[1, 2]);
     cluster.create("t", &[&[1], &[2]]);
     cluster.send_heartbeat(1, true, false);
-    cluster.append(&[ottla_metadata::VersionedMessage::v0(m::ClearElrRecord::default())]);
+    cluster.append(&[ottla_metadata::VersionedRecord::v0(m::ClearElrRecord::default())]);
     let partitions = cluster.image().topic("t").unwrap().partitions();
     assert_eq!(partitions.map(|(_, state)| state.partition_epoch).collect::<Vec<_>>(), [2, 0]);
 }

@@ -7,7 +7,7 @@ use ottla_metadata::Image;
 use ottla_metadata::snapshot::{from_records, to_records};
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::messages as m;
-use ottla_protocol::{MetadataMessage, Uuid};
+use ottla_protocol::{MetadataRecord, Uuid};
 
 /// Builds an image that holds every kind of metadata.
 fn full() -> Image {
@@ -15,7 +15,7 @@ fn full() -> Image {
     cluster.create("a.b", &[&[1, 2], &[2, 1]]);
     cluster.send_heartbeat(2, true, false);
     let mut image = cluster.image().clone();
-    let records: Vec<MetadataMessage> = vec![
+    let records: Vec<MetadataRecord> = vec![
         m::RegisterControllerRecord {
             controller_id: 1,
             zk_migration_ready: true,
@@ -88,10 +88,7 @@ fn every_record_type_survives_a_snapshot() {
     assert_eq!(names.len(), 12, "{names:?}");
     for record in &records {
         let bytes = record.record.encode(record.version).unwrap();
-        assert_eq!(
-            MetadataMessage::decode(bytes).unwrap(),
-            (record.record.clone(), record.version)
-        );
+        assert_eq!(MetadataRecord::decode(bytes).unwrap(), (record.record.clone(), record.version));
     }
     let read =
         from_records(image.provenance(), records.iter().map(|record| &record.record)).unwrap();
@@ -104,7 +101,7 @@ fn a_snapshot_omits_removed_metadata() {
     let topic = image.topic("a.b").unwrap().id;
     let epoch = |id| image.broker(BrokerId(id)).unwrap().epoch;
     let (first, second) = (epoch(1), epoch(2));
-    let removals: Vec<MetadataMessage> = vec![
+    let removals: Vec<MetadataRecord> = vec![
         m::RemoveTopicRecord { topic_id: topic, ..Default::default() }.into(),
         m::UnregisterBrokerRecord { broker_id: 1, broker_epoch: first, ..Default::default() }
             .into(),
@@ -148,7 +145,7 @@ fn an_inconsistent_record_is_an_error_and_changes_nothing() {
     let image = full();
     let nowhere = Uuid::from_u128(77);
     let topic_id = image.topic("a.b").unwrap().id;
-    let inconsistent: Vec<MetadataMessage> = vec![
+    let inconsistent: Vec<MetadataRecord> = vec![
         m::TopicRecord { name: "a.b".into(), topic_id: nowhere, ..Default::default() }.into(),
         m::PartitionRecord { topic_id: nowhere, ..Default::default() }.into(),
         m::PartitionRecord {
@@ -187,7 +184,7 @@ fn images_share_unchanged_partitions() {
     let topic_id = before.topic("a.b").unwrap().id;
     let change =
         m::PartitionChangeRecord { topic_id, partition_id: 0, leader: 2, ..Default::default() };
-    after.apply(&change.into()).unwrap();
+    after.replay(&change.into()).unwrap();
     let of = |image: &Image, index| {
         image.topic("a.b").unwrap().partitions[&PartitionIndex(index)].clone()
     };

@@ -176,7 +176,7 @@ fn a_plan_skips_the_partitions_that_changed_while_it_was_computed() {
     let replicas = Some(vec![1]);
     let change =
         m::PartitionChangeRecord { topic_id, partition_id: 0, replicas, ..Default::default() };
-    healing.cluster.append(&[ottla_metadata::VersionedMessage::v0(change)]);
+    healing.cluster.append(&[ottla_metadata::VersionedRecord::v0(change)]);
     assert_eq!(healing.adding(), NOBODY);
     task.run();
     healing.wait(1);
@@ -210,7 +210,15 @@ fn moves_whose_records_were_not_appended_are_planned_again() {
     healing.tasks = None;
     healing.cluster.millis += 1000;
     let now = healing.cluster.now();
-    assert!(!healing.cluster.controller.heal(now).unwrap().records.is_empty());
+    assert!(
+        !healing
+            .cluster
+            .controller
+            .step_healing(now, PlanningMode::Inline)
+            .unwrap()
+            .records
+            .is_empty()
+    );
     healing.wait(5);
     assert_eq!(healing.adding(), [2]);
 }
@@ -220,7 +228,7 @@ fn self_healing_is_off_by_default() {
     let mut cluster = Cluster::brokers(&[1, 2]);
     cluster.millis += 1 << 30;
     let now = cluster.now();
-    assert!(cluster.controller.heal(now).is_none());
+    assert!(cluster.controller.step_healing(now, PlanningMode::Inline).is_none());
 }
 
 #[test]
@@ -291,7 +299,7 @@ fn disabling_cancels_the_moves_and_removes_all_state() {
     assert_eq!((healing.adding(), healing.throttles()), (Vec::new(), Vec::new()));
     healing.cluster.millis += 1 << 30;
     let now = healing.cluster.now();
-    assert!(healing.cluster.controller.heal(now).is_none());
+    assert!(healing.cluster.controller.step_healing(now, PlanningMode::Inline).is_none());
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, read_batch, write_batches};
 use ottla_metadata::snapshot::{from_records, to_records};
-use ottla_metadata::{ConfigResource, Image, Loader, VersionedMessage, bootstrap};
-use ottla_protocol::MetadataMessage;
+use ottla_metadata::{ConfigResource, Image, Loader, VersionedRecord, bootstrap};
+use ottla_protocol::MetadataRecord;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, Timestamp};
 use ottla_protocol::records::{BatchView, WalkLimits, batches, records};
 
@@ -22,11 +22,11 @@ fn place_of(batch: &BatchView<'_>) -> BatchPlace {
 }
 
 /// Decodes a batch's records with their schema versions, which `read_batch` drops.
-fn versioned(batch: &BatchView<'_>) -> Vec<VersionedMessage> {
+fn versioned(batch: &BatchView<'_>) -> Vec<VersionedRecord> {
     let limits = WalkLimits { inflated_bytes_max: 1 << 20 };
     let decode = |value: &[u8]| {
-        let (record, version) = MetadataMessage::decode(value.to_vec().into()).unwrap();
-        VersionedMessage { record, version }
+        let (record, version) = MetadataRecord::decode(value.to_vec().into()).unwrap();
+        VersionedRecord { record, version }
     };
     records(batch, &limits).unwrap().map(|record| decode(&record.unwrap().value.unwrap())).collect()
 }
@@ -142,7 +142,7 @@ fn batches_are_split_by_size() {
         next = next.plus(i64::from(batch.count));
     }
     assert_eq!(next, Offset(7).plus(records.len() as i64));
-    let decoded: Vec<MetadataMessage> = batches
+    let decoded: Vec<MetadataRecord> = batches
         .iter()
         .flat_map(|batch| read_batch(&BatchView::parse(&batch.bytes).unwrap()).unwrap().1)
         .collect();

@@ -237,7 +237,7 @@ fn an_isr_shrink_bumps_the_leader_epoch_only_before_metadata_version_3_6() {
     for (level, epoch) in [(11, 1), (12, 0)] {
         let levels = [("metadata.version", level), ("eligible.leader.replicas.version", 0)];
         let mut cluster = Cluster::with(ottla_metadata::ControllerConfig {
-            bootstrap: ottla_metadata::bootstrap::format_records(&levels),
+            bootstrap: ottla_metadata::bootstrap::feature_records(&levels),
             ..ottla_fixtures::controller::config()
         });
         cluster.start_broker(1, incarnation(1));

@@ -11,7 +11,6 @@ mod acl_filters;
 mod admin;
 mod brokers;
 mod cluster;
-mod compat;
 mod configs;
 mod early_fencing;
 mod every_record;

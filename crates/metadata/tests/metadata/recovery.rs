@@ -188,7 +188,7 @@ fn a_last_leader_that_cannot_report_is_elected_as_in_kafka() {
 #[test]
 fn without_a_last_leader_every_replica_is_awaited() {
     let [mut cluster, _] = crashed();
-    cluster.append(&[ottla_metadata::VersionedMessage::v0(m::ClearElrRecord::default())]);
+    cluster.append(&[ottla_metadata::VersionedRecord::v0(m::ClearElrRecord::default())]);
     for _ in 0..3 {
         cluster.millis += 3_600_000;
         report(&mut cluster, 1, 90);
@@ -243,7 +243,7 @@ fn the_last_leader_outlasts_later_changes_of_an_offline_partition() {
 #[test]
 fn several_last_known_replicas_name_no_last_leader() {
     let [mut cluster, _] = crashed();
-    cluster.append(&[ottla_metadata::VersionedMessage::new(
+    cluster.append(&[ottla_metadata::VersionedRecord::new(
         m::PartitionChangeRecord {
             topic_id: cluster.image().topic("t").unwrap().id,
             partition_id: 0,

@@ -11,7 +11,7 @@ use ottla_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
 use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
-use ottla_protocol::{MetadataMessage, Uuid};
+use ottla_protocol::{MetadataRecord, Uuid};
 
 fn topic(name: &str, partitions: i32, factor: i16) -> CreatableTopic {
     CreatableTopic {
@@ -53,7 +53,7 @@ fn creating_a_topic_writes_topic_config_and_partition_records() {
         names,
         ["TopicRecord", "ConfigRecord", "PartitionRecord", "PartitionRecord", "PartitionRecord"]
     );
-    let MetadataMessage::Partition(partition) = &records[4].record else { panic!() };
+    let MetadataRecord::Partition(partition) = &records[4].record else { panic!() };
     assert_eq!((partition.partition_id, partition.leader, partition.leader_epoch), (2, 1, 0));
     assert_eq!(
         (partition.isr.as_slice(), partition.directories.as_slice()),

@@ -20,8 +20,7 @@ pub use error::{DecodeError, DecodeErrorKind, EncodeError, EncodeErrorKind, MAX_
 pub use inspect::{Inspect, Inspector};
 pub use types::{Encoded, Records, Splice, UnknownTaggedField, UnknownTaggedFields};
 
-use crate::ApiKeys;
-pub use crate::compat::Request;
+use crate::ApiKey;
 
 /// A top-level message: a request, response, header, log record or file structure.
 pub trait Message: Element + Debug + Clone + PartialEq + Default {
@@ -71,7 +70,7 @@ pub trait Message: Element + Debug + Clone + PartialEq + Default {
 /// The request of an API.
 pub trait ApiRequest: Message {
     /// The API.
-    const API: ApiKeys;
+    const API: ApiKey;
     /// The response, which has the request's version.
     type Response: Message;
 }

@@ -1,10 +1,6 @@
 //! Values on the wire that are no plain integers, strings or bytes.
 
-use std::fmt;
-
 use bytes::Bytes;
-
-use crate::messages::LaterFields;
 
 /// The `records` of a message: record batches, opaque here.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,27 +84,13 @@ impl Encoded {
 }
 
 /// Tagged fields that this version does not know (KIP-482), kept as they came.
-///
-/// The value also holds the fields that its struct has gained since its release, so replacing it resets those.
-#[derive(Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct UnknownTaggedFields {
     #[expect(
         clippy::box_collection,
         reason = "one word in each of hundreds of structs, almost always empty"
     )]
     unknown: Option<Box<Vec<UnknownTaggedField>>>,
-    pub(crate) later: LaterFields,
-}
-
-impl fmt::Debug for UnknownTaggedFields {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut tuple = f.debug_tuple("UnknownTaggedFields");
-        tuple.field(&self.unknown);
-        if !self.later.is_default() {
-            tuple.field(&self.later);
-        }
-        tuple.finish()
-    }
 }
 
 /// One field of [`UnknownTaggedFields`].
@@ -135,7 +117,7 @@ impl UnknownTaggedFields {
         self.as_slice().is_empty()
     }
 
-    /// Removes the unknown fields, and keeps the struct's later fields.
+    /// Removes all fields.
     pub fn clear(&mut self) {
         self.unknown = None;
     }

@@ -335,8 +335,5 @@ fn defaults_are_the_schemas() {
 
 #[test]
 fn messages_without_unknown_tagged_fields_stay_small() {
-    let has_later_fields =
-        include_str!(concat!(env!("OUT_DIR"), "/messages.rs")).contains("LaterFields");
-    let words_max = if has_later_fields { 4 } else { 1 };
-    assert!(size_of::<UnknownTaggedFields>() <= words_max * size_of::<usize>());
+    assert_eq!(size_of::<UnknownTaggedFields>(), size_of::<usize>());
 }

@@ -14,14 +14,17 @@ const ACTION: &str = "SCHEMA_REGISTRY";
 pub(super) fn unauthenticated(broker: &Broker, address: IpAddr, error: &Error) {
     let actor = AuditActor { principal: None, address, listener: LISTENER, client_id: "" };
     let (kind, outcome) = (AuditKind::Authentication, AuditOutcome::Failure);
-    broker.env().audit(&AuditEvent {
-        kind,
-        outcome,
-        actor,
-        action: ACTION,
-        resource: None,
-        detail: &error.message,
-    });
+    broker.env().audit(
+        &AuditEvent {
+            kind,
+            outcome,
+            actor,
+            action: ACTION,
+            resource: None,
+            detail: &error.message,
+        },
+        None,
+    );
 }
 
 pub(super) fn result(
@@ -61,5 +64,7 @@ pub(super) fn result(
         change.map_or(ACTION, |change| change.action),
         change.map(|change| ("SUBJECT", &*change.subject)),
     );
-    broker.env().audit(&AuditEvent { kind, outcome, actor, action, resource, detail: &detail });
+    broker
+        .env()
+        .audit(&AuditEvent { kind, outcome, actor, action, resource, detail: &detail }, None);
 }

@@ -40,14 +40,15 @@ pub struct FollowerFetch {
 
 /// The offsets and the time against which a leader checks its followers' progress.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ProgressCheck {
+pub struct ProgressCheck {
     /// The current high watermark.
-    pub(crate) high_watermark: Offset,
+    pub high_watermark: Offset,
     /// The offset that a follower must reach to have all of the leader's records.
-    pub(crate) leader_end: Offset,
+    pub leader_end: Offset,
     /// `replica.lag.time.max.ms`.
-    pub(crate) lag_max: Duration,
-    pub(crate) now: Monotonic,
+    pub lag_max: Duration,
+    /// The time of the check.
+    pub now: Monotonic,
 }
 
 #[derive(Debug, Clone)]
@@ -259,7 +260,8 @@ impl Leader {
     /// eligible followers that were caught up within `lag_max`.
     /// Returns the current high watermark while the ISR is below `min_isr` (KIP-966). `check.leader_end` is the
     /// leader's log end, or its synced end if acks wait for fsync.
-    pub(crate) fn next_high_watermark(&self, check: ProgressCheck, min_isr: usize) -> Offset {
+    #[must_use]
+    pub fn next_high_watermark(&self, check: ProgressCheck, min_isr: usize) -> Offset {
         let ProgressCheck { high_watermark: current, leader_end, lag_max, now } = check;
         if !self.has_quorum(min_isr) {
             return current;

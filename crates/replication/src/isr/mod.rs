@@ -10,6 +10,5 @@ mod shrink_expand;
 pub(crate) use alter_partition::Proposals;
 pub use alter_partition::{alter_partition_command, alter_partition_errors};
 pub use idle_fetches::{IdleFetches, SessionTime};
-pub(crate) use leader::ProgressCheck;
-pub use leader::{FollowerFetch, Leader, LeaderState};
+pub use leader::{FollowerFetch, Leader, LeaderState, ProgressCheck};
 pub use shrink_expand::{IsrMember, IsrProposal};

@@ -38,7 +38,7 @@ impl Leader {
     /// disk. Adds those that have reached the high watermark and the start of this leader epoch. `may_join`
     /// returns whether a broker is neither fenced nor shutting down; any other follower outside the ISR stops
     /// holding back the high watermark.
-    pub(crate) fn propose_isr(
+    pub fn propose_isr(
         &mut self,
         check: ProgressCheck,
         may_join: impl Fn(BrokerId) -> bool,
@@ -107,7 +107,7 @@ impl Leader {
 
     /// Drops the proposal after a definite rejection. Do not call this after a timeout: the controller may
     /// have committed the proposal, so its members must stay in the maximal ISR.
-    pub(crate) fn on_proposal_rejected(&mut self) {
+    pub fn on_proposal_rejected(&mut self) {
         self.proposed = None;
     }
 

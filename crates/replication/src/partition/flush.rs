@@ -13,8 +13,6 @@ use super::{Partition, State};
 pub(super) enum Flush {
     Idle,
     Running,
-    /// No flush may start. [`Partition::switch_log`] starts one, which its caller submits.
-    Held,
     /// The running flush works on a log that a move has replaced, so its result means nothing.
     Obsolete,
 }
@@ -176,23 +174,10 @@ impl Partition {
         self.state.lock().are_flushes_suspended = true;
     }
 
-    /// Blocks new flushes until [`Partition::release_flushes`] or [`Partition::switch_log`]. Returns false,
-    /// and does nothing, if a flush is running.
-    pub(crate) fn hold_flushes_if_idle(&self) -> bool {
-        let mut state = self.state.lock();
-        if state.flush == Flush::Idle {
-            state.flush = Flush::Held;
-        }
-        state.flush == Flush::Held
-    }
-
     /// Allows flushes again. Returns true if the caller must submit a flush job.
     pub fn release_flushes(&self) -> bool {
         let mut state = self.state.lock();
         state.are_flushes_suspended = false;
-        if state.flush == Flush::Held {
-            state.flush = Flush::Idle;
-        }
         state.needs_another_flush() && state.begin_flush()
     }
 

@@ -211,7 +211,7 @@ impl Partition {
     /// if there are no other replicas; otherwise call [`Partition::restore_high_watermark`].
     #[must_use]
     #[doc(hidden)]
-    pub fn with_settings(
+    pub fn new(
         name: PartitionName,
         directory: Arc<Directory>,
         log: Log,
@@ -526,7 +526,7 @@ impl Partition {
 
     /// Swaps the log with its `copy` in `directory`, if `take_over` confirms that the copy is complete and
     /// renamed. Call `suspend_flushes` first. Returns true after a swap: `copy` is then the old log, and the
-    /// caller must request a flush. After the deprecated `hold_flushes`, it must submit one without a request.
+    /// caller must request a flush.
     ///
     /// # Errors
     /// The error of `take_over`; the log is then unchanged.
@@ -551,7 +551,6 @@ impl Partition {
             state.are_flushes_suspended = false;
             state.flush = match state.flush {
                 Flush::Idle => Flush::Idle,
-                Flush::Held => Flush::Running,
                 Flush::Running | Flush::Obsolete => Flush::Obsolete,
             };
             state.take_waiters(wakes);

@@ -22,9 +22,9 @@ use ottla_protocol::messages::{
     FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, PartitionRecord,
 };
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
-use ottla_protocol::{ErrorCode, MetadataMessage, Records};
+use ottla_protocol::{ErrorCode, MetadataRecord, Records};
 use ottla_replication::partition::{Directory, Partition};
-use ottla_replication::{LocalLogs, Partitions, ReplicaJob, ReplicaManager};
+use ottla_replication::{LocalLogs, Partitions, ReplicaManager, ReplicationJob};
 use ottla_runtime::Runtime;
 
 const MIB: i32 = 1 << 20;
@@ -81,7 +81,7 @@ impl Follower {
             let (replicas, isr) = (vec![2, LOCAL], vec![2, LOCAL]);
             let (topic_id, leader, leader_epoch) = (TOPIC_ID, 2, 0);
             let base = PartitionRecord { topic_id, leader, leader_epoch, ..Default::default() };
-            MetadataMessage::from(PartitionRecord { partition_id, replicas, isr, ..base })
+            MetadataRecord::from(PartitionRecord { partition_id, replicas, isr, ..base })
         };
         let image = image([topic].into_iter().chain((0..partitions).map(partition)));
         let deps = Deps::new(settings, Arc::clone(&image));
@@ -164,7 +164,7 @@ impl Follower {
     }
 
     /// Responds and applies the response. Returns the jobs that this submits.
-    fn respond(&mut self, channel: u8, partitions: Vec<PartitionData>) -> Vec<ReplicaJob> {
+    fn respond(&mut self, channel: u8, partitions: Vec<PartitionData>) -> Vec<ReplicationJob> {
         self.channels();
         self.deps.runtime.advance(self.round_trip_ms);
         let topic = FetchableTopicResponse { topic_id: TOPIC_ID, partitions, ..Default::default() };
@@ -173,16 +173,16 @@ impl Follower {
         let sent = self.in_flight.remove(&channel).unwrap();
         sent.respond::<FetchRequest, _>(&*self.manager, &response);
         let job = only(self.deps.runtime.take_jobs());
-        assert!(matches!(&job, ReplicaJob::Replicate(fetched) if !fetched.may_sync()));
+        assert!(matches!(&job, ReplicationJob::Replicate(fetched) if !fetched.may_sync()));
         self.run(job);
         self.deps.runtime.take_jobs()
     }
 
-    fn run(&self, job: ReplicaJob) {
+    fn run(&self, job: ReplicationJob) {
         match job {
-            ReplicaJob::Replicate(fetched) => self.manager.replicate(fetched),
-            ReplicaJob::FitReplica(job) => self.manager.truncate_to_leader(job),
-            ReplicaJob::Flush(partition) => {
+            ReplicationJob::Replicate(fetched) => self.manager.replicate(fetched),
+            ReplicationJob::Truncate(_) => self.manager.run(job),
+            ReplicationJob::Flush(partition) => {
                 let work = partition.flush_work().unwrap();
                 partition.flushed(work.run().map(|()| work.covers), self.deps.runtime.now());
                 self.manager.on_flushed(&partition);
@@ -266,7 +266,7 @@ fn a_partition_moves_only_after_its_truncation_and_checkpoint() {
     let mut follower = Follower::new(2, &[("num.replica.fetchers", "2")]);
     follower.start();
     follower.respond(1, vec![follower.record(1, 10)]);
-    follower.run(ReplicaJob::Flush(follower.partition(1)));
+    follower.run(ReplicationJob::Flush(follower.partition(1)));
     let truncation = only(follower.respond(1, vec![diverged(1)]));
     follower.resize("1");
     follower.respond(0, Vec::new());
@@ -296,7 +296,7 @@ fn a_truncation_into_the_leaders_range_checkpoints_the_recovery_point() {
     let mut follower = Follower::new(1, &[]);
     follower.start();
     follower.respond(0, vec![follower.record(0, 10)]);
-    follower.run(ReplicaJob::Flush(follower.partition(0)));
+    follower.run(ReplicationJob::Flush(follower.partition(0)));
     let error_code = ErrorCode::OffsetOutOfRange.code();
     follower.respond(0, vec![PartitionData { error_code, ..Default::default() }]);
     let partitions = vec![ListOffsetsPartitionResponse { offset: 0, ..Default::default() }];
@@ -329,7 +329,7 @@ fn the_recovery_point_is_checkpointed_before_the_log_is_truncated() {
     }
     let records = Some(Records::Bytes(batch.build().unwrap().into()));
     follower.respond(0, vec![PartitionData { records, ..Default::default() }]);
-    follower.run(ReplicaJob::Flush(follower.partition(0)));
+    follower.run(ReplicationJob::Flush(follower.partition(0)));
     // The leader's epoch ends inside the batch, so the whole batch is removed.
     let diverging_epoch = EpochEndOffset { epoch: 0, end_offset: 1, ..Default::default() };
     let response = vec![PartitionData { diverging_epoch, ..Default::default() }];
@@ -339,7 +339,7 @@ fn the_recovery_point_is_checkpointed_before_the_log_is_truncated() {
     assert_eq!(follower.partition(0).log_end_offset(), Offset(0));
 
     follower.respond(0, vec![follower.record(0, 10)]);
-    follower.run(ReplicaJob::Flush(follower.partition(0)));
+    follower.run(ReplicationJob::Flush(follower.partition(0)));
     assert_eq!(follower.partition(0).recovery_point(), Offset(1));
 }
 
@@ -349,7 +349,7 @@ fn a_truncation_waits_until_its_checkpoint_can_be_written() {
     follower.start();
     follower.respond(0, vec![follower.record(0, 10)]);
     let partition = follower.partition(0);
-    follower.run(ReplicaJob::Flush(Arc::clone(&partition)));
+    follower.run(ReplicationJob::Flush(Arc::clone(&partition)));
     follower.logs.is_full.store(true, Ordering::Relaxed);
     let truncation = only(follower.respond(0, vec![diverged(0)]));
     follower.run(truncation);
@@ -449,11 +449,11 @@ fn a_roll_that_syncs_does_not_delay_the_other_partitions() {
     assert!(follower.respond(0, vec![follower.record(0, 1000)]).is_empty());
     // The name of the first segment is not durable yet.
     let roll = only(follower.respond(0, vec![follower.record(0, 1000), follower.record(1, 10)]));
-    assert!(matches!(&roll, ReplicaJob::Replicate(fetched) if fetched.may_sync()));
+    assert!(matches!(&roll, ReplicationJob::Replicate(fetched) if fetched.may_sync()));
     assert_eq!((follower.listed(0), follower.forgotten(0)), (vec![(1, 1)], vec![0]));
     assert_eq!(follower.request(0).max_wait_ms, 2);
     follower.run(roll);
-    let _flush_of_the_old_segment: ReplicaJob = only(follower.deps.runtime.take_jobs());
+    let _flush_of_the_old_segment: ReplicationJob = only(follower.deps.runtime.take_jobs());
     follower.respond(0, Vec::new());
     assert_eq!((follower.listed(0), follower.request(0).max_wait_ms), (vec![(0, 2)], WAIT_MS));
 }

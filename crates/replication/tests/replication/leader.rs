@@ -3,12 +3,16 @@
 use std::time::Duration;
 
 use ottla_protocol::ids::{BrokerId, Monotonic, Offset};
-use ottla_replication::{FollowerFetch, Leader, LeaderState};
+use ottla_replication::{FollowerFetch, Leader, LeaderState, ProgressCheck};
 
 const LAG_MAX: Duration = Duration::from_secs(30);
 
 fn at(seconds: u64) -> Monotonic {
     Monotonic(seconds * 1_000_000)
+}
+
+fn check(high_watermark: Offset, leader_end: Offset, seconds: u64) -> ProgressCheck {
+    ProgressCheck { high_watermark, leader_end, lag_max: LAG_MAX, now: at(seconds) }
 }
 
 fn state(isr: &[i32], partition_epoch: i32) -> LeaderState {
@@ -32,7 +36,7 @@ fn fetch(leader: &mut Leader, from: i32, offset: i64, end: i64, seconds: u64) {
 }
 
 fn propose(leader: &mut Leader, (committed, end): (i64, i64), seconds: u64) -> Option<Vec<i32>> {
-    let proposal = leader.wish((Offset(committed), Offset(end)), (LAG_MAX, at(seconds)), |_| true);
+    let proposal = leader.propose_isr(check(Offset(committed), Offset(end), seconds), |_| true);
     proposal.map(|proposal| proposal.isr.iter().map(|member| member.id.0).collect())
 }
 
@@ -44,7 +48,7 @@ fn high_watermark_follows_the_slowest_in_sync_replica() {
         [(2, 4, 0), (3, 7, 4), (2, 9, 7), (2, 3, 7), (2, 10, 7), (3, 10, 10)]
     {
         fetch(&mut leader, from, offset, 10, 1);
-        known = leader.high_watermark((known, Offset(10)), 2, (LAG_MAX, at(1)));
+        known = leader.next_high_watermark(check(known, Offset(10), 1), 2);
         assert_eq!(known, Offset(want), "broker {from} fetched {offset}");
     }
 }
@@ -53,7 +57,7 @@ fn high_watermark_follows_the_slowest_in_sync_replica() {
 fn the_high_watermark_does_not_advance_below_min_isr() {
     let mut leader = Leader::new(state(&[1], 0), Offset(0), at(0));
     let committed = |leader: &Leader, min_isr| {
-        leader.high_watermark((Offset(3), Offset(10)), min_isr, (LAG_MAX, at(1)))
+        leader.next_high_watermark(check(Offset(3), Offset(10), 1), min_isr)
     };
     assert_eq!(committed(&leader, 2), Offset(3));
     assert_eq!(committed(&leader, 1), Offset(10));
@@ -70,7 +74,7 @@ fn a_follower_about_to_join_the_isr_holds_back_the_high_watermark() {
     fetch(&mut leader, 2, 10, 10, 1);
     fetch(&mut leader, 3, 5, 5, 1);
     let committed = |leader: &Leader, seconds| {
-        leader.high_watermark((Offset(5), Offset(10)), 1, (LAG_MAX, at(seconds))).0
+        leader.next_high_watermark(check(Offset(5), Offset(10), seconds), 1).0
     };
     assert_eq!(committed(&leader, 1), 5, "caught up a moment ago");
     assert_eq!(committed(&leader, 32), 10, "not any more");
@@ -83,7 +87,7 @@ fn a_former_isr_member_holds_back_the_high_watermark_only_after_another_fetch() 
         fetch(&mut leader, follower, 5, 5, 1);
     }
     let committed =
-        |leader: &Leader| leader.high_watermark((Offset(5), Offset(10)), 1, (LAG_MAX, at(2))).0;
+        |leader: &Leader| leader.next_high_watermark(check(Offset(5), Offset(10), 2), 1).0;
     leader.replace(state(&[1], 1));
     assert_eq!(committed(&leader), 10, "the controller fenced both");
     let fetch =
@@ -104,9 +108,9 @@ fn a_follower_joins_the_isr_at_the_high_watermark_and_the_epoch_start() {
     }
     assert_eq!(propose(&mut leader, (6, 10), 1), None, "one proposal at a time");
     // A proposed ISR member holds back the high watermark: the controller may have added it.
-    let committed = leader.high_watermark((Offset(6), Offset(10)), 1, (LAG_MAX, at(100)));
+    let committed = leader.next_high_watermark(check(Offset(6), Offset(10), 100), 1);
     assert_eq!(committed, Offset(8));
-    leader.refused();
+    leader.on_proposal_rejected();
     assert_eq!(propose(&mut leader, (6, 10), 1), Some(vec![1, 2, 3]));
     leader.replace(state(&[1, 2, 3], 5));
     assert_eq!(propose(&mut leader, (6, 10), 1), None);
@@ -119,7 +123,7 @@ fn a_follower_leaves_the_isr_after_the_maximum_lag_time() {
     fetch(&mut leader, 3, 4, 10, 20);
     assert_eq!(propose(&mut leader, (4, 10), 30), None, "it had 30 s from the beginning");
     assert_eq!(propose(&mut leader, (4, 10), 31), Some(vec![1, 2]));
-    leader.refused();
+    leader.on_proposal_rejected();
     // A follower at the log end stays in the ISR, however long the partition is idle.
     fetch(&mut leader, 2, 10, 10, 32);
     fetch(&mut leader, 3, 10, 10, 32);
@@ -191,7 +195,7 @@ fn a_distant_follower_joins_the_isr_while_producers_never_pause() {
             if isr.contains(&2) {
                 fetch(&mut leader, 2, end, end, second);
             }
-            committed = leader.high_watermark((committed, Offset(end)), 1, (LAG_MAX, at(second)));
+            committed = leader.next_high_watermark(check(committed, Offset(end), second), 1);
             fetch(&mut leader, 3, end - 10, end, second);
             propose(&mut leader, (committed.0, end), second).is_some_and(|isr| isr.contains(&3))
         });
@@ -208,14 +212,14 @@ fn a_follower_that_copies_a_backlog_does_not_hold_back_the_high_watermark() {
     for (from, offset) in [(2, 90), (3, 0), (2, 91), (3, 10)] {
         fetch(&mut leader, from, offset, 100, 2);
     }
-    assert_eq!(leader.high_watermark((Offset(90), Offset(100)), 1, (LAG_MAX, at(2))), Offset(100));
+    assert_eq!(leader.next_high_watermark(check(Offset(90), Offset(100), 2), 1), Offset(100));
 }
 
 #[test]
 fn a_proposal_skips_the_broker_epoch_check_for_a_member_that_has_not_fetched() {
     let mut leader = Leader::new(state(&[1, 2], 0), Offset(0), at(0));
     fetch(&mut leader, 3, 0, 0, 1);
-    let proposal = leader.wish((Offset(0), Offset(0)), (LAG_MAX, at(1)), |_| true).unwrap();
+    let proposal = leader.propose_isr(check(Offset(0), Offset(0), 1), |_| true).unwrap();
     assert_eq!(Vec::from_iter(proposal.isr.iter().map(|member| member.broker_epoch)), [-1, -1, 7]);
 }
 

@@ -13,7 +13,7 @@ use ottla_protocol::messages::fetch_response::{
 use ottla_protocol::messages::{AlterPartitionRequest, FetchRequest, FetchResponse};
 use ottla_protocol::{ErrorCode, Records, Uuid};
 use ottla_replication::partition::{Directory, Partition, PartitionName, Unsynced};
-use ottla_replication::{LocalLogs, Partitions, ReplicaJob, ReplicaManager};
+use ottla_replication::{LocalLogs, Partitions, ReplicaManager, ReplicationJob};
 use ottla_runtime::Runtime;
 use ottla_runtime::wait::{Waiter, Wake};
 use ottla_storage::{Log, OpenLog};
@@ -102,13 +102,13 @@ impl Fixture {
         let response =
             FetchResponse { session_id: 7, responses: vec![topic], ..Default::default() };
         fetch.respond::<FetchRequest, _>(&self.manager, &response);
-        let ReplicaJob::Replicate(fetched) = only(self.deps.runtime.take_jobs()) else {
+        let ReplicationJob::Replicate(fetched) = only(self.deps.runtime.take_jobs()) else {
             panic!("expected a job that applies the response");
         };
         self.manager.replicate(fetched);
         // A truncation runs in a job of its own.
         for job in self.deps.runtime.take_jobs() {
-            let ReplicaJob::Replicate(fetched) = job else { panic!("expected a truncation") };
+            let ReplicationJob::Replicate(fetched) = job else { panic!("expected a truncation") };
             self.manager.replicate(fetched);
         }
     }
@@ -207,8 +207,8 @@ fn a_snapshot_of_the_replicas_is_sorted_by_topic_id_and_index() {
         let name = PartitionName { topic: "orders".into(), topic_id, index };
         let (disk, directory) = (Arc::new(MemDisk::with_dirs(&["/data"])), partition.directory());
         let path = directory.path.join(name.to_string());
-        let (log, _) = Log::with_settings(disk, path, log_settings(), options).unwrap();
-        let config = Arc::clone(&partition.topic_config());
+        let (log, _) = Log::open(disk, path, log_settings(), options).unwrap();
+        let config = Arc::clone(&partition.topic_settings());
         partitions.insert(Arc::new(Partition::new(name, directory, log, config)));
     }
     let all = partitions.all().into_iter().map(|it| (it.name.topic_id, it.name.index));

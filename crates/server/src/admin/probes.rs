@@ -7,7 +7,7 @@ use axum::extract::{ConnectInfo, State};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use ottla_broker::observability::health::Cause;
+use ottla_broker::observability::health::NodeCause;
 use ottla_client::text::{escape, escape_json};
 use ottla_health::{Finding, cause};
 use serde_json::json;
@@ -27,7 +27,7 @@ const PUBLIC: [&str; 10] = [
     cause::INTERNAL_TOPIC_REPLICAS.name,
     cause::DISK_LOW.name,
     cause::CERTIFICATE.name,
-    Cause::CoordinatorTopic.name(),
+    NodeCause::CoordinatorTopic.name(),
 ];
 
 impl AdminState {

@@ -9,9 +9,9 @@ use std::time::Duration;
 use ottla_broker::TrafficClass;
 use ottla_config::{BrokerConfig, Server};
 use ottla_net::client::{Client, ClientOptions};
-use ottla_protocol::ApiKeys;
+use ottla_protocol::ApiKey;
 use ottla_protocol::codec::ApiRequest;
-use ottla_protocol::frame::{ReceivedRequest, decode_response, encode_request};
+use ottla_protocol::frame::{RequestFrame, decode_response, encode_request};
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use ottla_protocol::messages::{DescribeClusterRequest, DescribeQuorumRequest, FetchRequest};
@@ -124,11 +124,11 @@ async fn is_request_to_voter(stream: &TcpStream, cluster_id: &str) -> bool {
     let mut start = [0; 1024];
     let Ok(len) = stream.peek(&mut start).await else { return false };
     let received = start.get(size_of::<i32>()..len).unwrap_or_default();
-    let Ok(frame) = ReceivedRequest::parse(received.to_vec().into()) else { return false };
+    let Ok(frame) = RequestFrame::parse(received.to_vec().into()) else { return false };
     let is_about_a_log = match frame.key {
-        ApiKeys::Vote | ApiKeys::BeginQuorumEpoch => true,
+        ApiKey::Vote | ApiKey::BeginQuorumEpoch => true,
         // A fetch from offset 0 proves nothing, because the brokers of a new cluster send one too.
-        ApiKeys::Fetch => frame.decode::<FetchRequest>().is_ok_and(|fetch| {
+        ApiKey::Fetch => frame.decode::<FetchRequest>().is_ok_and(|fetch| {
             let mut partitions = fetch.topics.iter().flat_map(|topic| &topic.partitions);
             partitions.any(|partition| partition.fetch_offset > 0)
         }),

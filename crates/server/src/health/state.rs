@@ -45,12 +45,12 @@ impl LayoutCache {
 /// This node's directories and issues.
 pub(super) fn own_report(broker: &Broker) -> NodeReport {
     let issues = broker.health_issues().into_iter().map(|issue| Issue {
-        cause: issue.cause_name().to_owned(),
+        cause: issue.cause.name().to_owned(),
         is_critical: issue.is_critical(),
         since_ms: Some(issue.since.0),
         count: issue.count,
         subject: issue.subject,
-        message: issue.sentence,
+        message: issue.message,
     });
     let usage = broker.disk_usage();
     let directories = broker.directories().iter().map(|directory| {

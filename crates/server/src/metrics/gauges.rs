@@ -23,7 +23,7 @@ pub(super) fn render(page: &mut Page, broker: &Broker) {
 fn health_issues(page: &mut Page, broker: &Broker) {
     let mut causes: BTreeMap<&str, (usize, u64)> = BTreeMap::new();
     for issue in broker.health_issues() {
-        let (subjects, cases) = causes.entry(issue.cause_name()).or_default();
+        let (subjects, cases) = causes.entry(issue.cause.name()).or_default();
         *subjects += 1;
         *cases += issue.count;
     }

@@ -123,14 +123,17 @@ impl BrokerAcceptor {
     /// Audits a TLS handshake. `result` is the principal of the client's certificate, or the error message.
     fn audit_tls(&self, peer: SocketAddr, result: Result<&str, &str>) {
         let (address, listener) = (peer.ip(), &*self.listener.name);
-        self.broker.env().audit(&AuditEvent {
-            kind: AuditKind::Authentication,
-            outcome: if result.is_ok() { AuditOutcome::Success } else { AuditOutcome::Failure },
-            actor: AuditActor { principal: result.ok(), address, listener, client_id: "" },
-            action: "SSL",
-            resource: None,
-            detail: result.err().unwrap_or_default(),
-        });
+        self.broker.env().audit(
+            &AuditEvent {
+                kind: AuditKind::Authentication,
+                outcome: if result.is_ok() { AuditOutcome::Success } else { AuditOutcome::Failure },
+                actor: AuditActor { principal: result.ok(), address, listener, client_id: "" },
+                action: "SSL",
+                resource: None,
+                detail: result.err().unwrap_or_default(),
+            },
+            None,
+        );
     }
 
     /// The client's principal before SASL authentication: mapped from its certificate, or anonymous.
@@ -212,10 +215,6 @@ impl ottla_net::Connection for BrokerConnection {
 
     fn defers_read(&self) -> bool {
         self.connection.defers_read()
-    }
-
-    fn rests(&self) -> bool {
-        self.defers_read()
     }
 
     fn deadline(&self) -> Option<Instant> {

@@ -93,7 +93,7 @@ fn dynamic_settings(config: &BrokerConfig, image: &Image) -> [Settings; 2] {
 mod tests {
     use ottla_metadata::Provenance;
     use ottla_metadata::snapshot::from_records;
-    use ottla_protocol::MetadataMessage;
+    use ottla_protocol::MetadataRecord;
     use ottla_protocol::messages::{ConfigRecord, FeatureLevelRecord};
 
     use super::*;
@@ -103,10 +103,10 @@ mod tests {
         let feature = |name: &str, feature_level| {
             let record =
                 FeatureLevelRecord { name: name.into(), feature_level, ..Default::default() };
-            MetadataMessage::FeatureLevel(record)
+            MetadataRecord::FeatureLevel(record)
         };
         let class = |node: &str| {
-            MetadataMessage::Config(ConfigRecord {
+            MetadataRecord::Config(ConfigRecord {
                 resource_type: ConfigResource::BROKER,
                 resource_name: node.into(),
                 name: "principal.builder.class".into(),

@@ -96,10 +96,6 @@ impl Connection for Fenced<Box<dyn Connection>> {
         self.inner.defers_read()
     }
 
-    fn rests(&self) -> bool {
-        self.defers_read()
-    }
-
     fn deadline(&self) -> Option<Instant> {
         self.inner.deadline()
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
-use ottla_protocol::frame::{ReceivedRequest, decode_response};
+use ottla_protocol::frame::{RequestFrame, decode_response};
 use ottla_protocol::ids::Now;
 use ottla_protocol::messages::VoteRequest;
 use ottla_protocol::records::batches;
@@ -117,7 +117,7 @@ impl QuorumChecker {
         if !request.starts_with(&VOTE.to_be_bytes()) {
             return Ok(());
         }
-        let request = ReceivedRequest::parse(request.clone())
+        let request = RequestFrame::parse(request.clone())
             .map_err(|error| ViolationKind::InvalidResponse.with(error.to_string()))?;
         let version = request.version;
         let request = request

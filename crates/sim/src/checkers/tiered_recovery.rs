@@ -163,7 +163,7 @@ impl Simulation {
         let brokers = self.machines.all().iter().filter_map(|machine| machine.broker());
         let mut issues = brokers.flat_map(|broker| broker.health_issues());
         issues
-            .any(|issue| issue.cause_name() == "remote-stray" && issue.subject == topic.to_string())
+            .any(|issue| issue.cause.name() == "remote-stray" && issue.subject == topic.to_string())
     }
 }
 

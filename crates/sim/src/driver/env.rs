@@ -1,7 +1,7 @@
 //! The broker's environment on a virtual clock. It collects the broker's effects, which the driver turns into
 //! events.
 
-use ottla_broker::jobs::{BrokerJob, Job};
+use ottla_broker::jobs::Job;
 use ottla_broker::wait::Wake;
 use ottla_broker::{Call, Env};
 use ottla_protocol::ids::{Monotonic, Now};
@@ -34,7 +34,7 @@ struct State {
 /// The effects that the broker has requested since the last [`SimEnv::take`].
 #[derive(Default)]
 pub(crate) struct Effects {
-    pub(crate) jobs: Vec<BrokerJob>,
+    pub(crate) jobs: Vec<Job>,
     /// The requested times of `Broker::tick_data`.
     pub(crate) ticks: Vec<u64>,
     /// The requested times of `Broker::tick_control`.
@@ -105,10 +105,6 @@ impl Env for SimEnv {
     }
 
     fn submit(&self, job: Job) {
-        self.submit_job(job.into());
-    }
-
-    fn submit_job(&self, job: BrokerJob) {
         self.state.lock().effects.jobs.push(job);
     }
 

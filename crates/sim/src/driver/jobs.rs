@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_broker::jobs::{BrokerJob, JobKind, JobSequence};
+use ottla_broker::jobs::{Job, JobKind, JobSequence};
 use ottla_broker::observability::health::HealthIssue;
 
 use super::Simulation;
@@ -14,7 +14,7 @@ use crate::topology::NodeId;
 use crate::violation::ViolationKind;
 
 impl Simulation {
-    pub(super) fn queue_job(&mut self, id: NodeId, job: BrokerJob) {
+    pub(super) fn queue_job(&mut self, id: NodeId, job: Job) {
         let (key, process) = (JobQueueKey::of(&job), self.machines[id].running());
         let may_lag = self.topology.edge_cases.has_metadata_lag
             && matches!(job.kind(), JobKind::PublishMetadata);
@@ -73,13 +73,13 @@ impl Simulation {
             // Faults make reads fail, but none changes the bytes of a recovered log.
             let mut issues = process.broker.health_issues().into_iter();
             let is_false = |issue: &HealthIssue| {
-                matches!(issue.cause_name(), "corrupt-batch" | "stale-metadata" | "unopened-log")
-                    && !issue.sentence.contains("(os error 5)")
+                matches!(issue.cause.name(), "corrupt-batch" | "stale-metadata" | "unopened-log")
+                    && !issue.message.contains("(os error 5)")
                     // The summary of further issues names no batch.
-                    && !issue.sentence.ends_with("further ones are only counted")
+                    && !issue.message.ends_with("further ones are only counted")
             };
             if let Some(issue) = issues.find(is_false) {
-                self.model.violate(ViolationKind::RecordCorrupt.with(issue.sentence));
+                self.model.violate(ViolationKind::RecordCorrupt.with(issue.message));
             }
         }
         if process.job_queues.get(&key).is_some_and(|queue| !queue.is_empty()) {

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_broker::jobs::{BrokerJob, JobKind, JobQueue, JobSequence};
+use ottla_broker::jobs::{Job, JobKind, JobQueue, JobSequence};
 use ottla_broker::{Broker, Connection, ListenerKind, OpenTask, Response, Stage};
 use ottla_config::BrokerConfig;
-use ottla_protocol::ApiKeys;
+use ottla_protocol::ApiKey;
 use ottla_protocol::ids::Now;
 use ottla_testkit::Rng;
 
@@ -23,16 +23,16 @@ use crate::time::{EPOCH_MS, now_at};
 use crate::topology::{NodeId, Topology};
 
 /// The broker APIs that touch no partition, and so still respond while a disk hangs.
-const DISKLESS: [ApiKeys; 9] = [
-    ApiKeys::ApiVersions,
-    ApiKeys::Metadata,
-    ApiKeys::FindCoordinator,
-    ApiKeys::CreateTopics,
-    ApiKeys::DeleteTopics,
-    ApiKeys::ElectLeaders,
-    ApiKeys::AlterPartitionReassignments,
-    ApiKeys::AddRaftVoter,
-    ApiKeys::RemoveRaftVoter,
+const DISKLESS: [ApiKey; 9] = [
+    ApiKey::ApiVersions,
+    ApiKey::Metadata,
+    ApiKey::FindCoordinator,
+    ApiKey::CreateTopics,
+    ApiKey::DeleteTopics,
+    ApiKey::ElectLeaders,
+    ApiKey::AlterPartitionReassignments,
+    ApiKey::AddRaftVoter,
+    ApiKey::RemoveRaftVoter,
 ];
 
 /// Identifies the jobs that run in order. Those of different keys interleave at random.
@@ -40,7 +40,7 @@ const DISKLESS: [ApiKeys; 9] = [
 pub(crate) struct JobQueueKey(pub(crate) JobQueue, pub(crate) JobSequence);
 
 impl JobQueueKey {
-    pub(crate) fn of(job: &BrokerJob) -> Self {
+    pub(crate) fn of(job: &Job) -> Self {
         Self(job.queue(), job.sequence())
     }
 }
@@ -84,7 +84,7 @@ pub(crate) struct Process {
     pub(crate) env: Arc<SimEnv>,
     pub(crate) broker: Arc<Broker>,
     pub(crate) phase: Phase,
-    pub(crate) job_queues: BTreeMap<JobQueueKey, VecDeque<BrokerJob>>,
+    pub(crate) job_queues: BTreeMap<JobQueueKey, VecDeque<Job>>,
     /// The queues that have a suspended job.
     pub(crate) running_jobs: BTreeSet<JobQueueKey>,
     /// When each timer fires next.

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use ottla_broker::ListenerKind;
-use ottla_protocol::ApiKeys;
+use ottla_protocol::ApiKey;
 use ottla_protocol::codec::Message;
-use ottla_protocol::frame::{decode_response, response_frame};
+use ottla_protocol::frame::{decode_response, encode_response};
 use ottla_protocol::messages::{ApiVersionsRequest, VoteRequest};
 use ottla_testkit::Rng;
 
@@ -142,8 +142,8 @@ pub(crate) struct Network {
 }
 
 /// The API key of a request. `frame` excludes the size prefix.
-pub(crate) fn api_of(frame: &[u8]) -> ApiKeys {
-    ApiKeys::from_key(i16::from_be_bytes([frame[0], frame[1]])).expect("a known API")
+pub(crate) fn api_of(frame: &[u8]) -> ApiKey {
+    ApiKey::from_key(i16::from_be_bytes([frame[0], frame[1]])).expect("a known API")
 }
 
 /// The correlation id of a response. `response` excludes the size prefix.
@@ -251,9 +251,7 @@ impl Network {
     /// Whether `node` imitates Kafka 3.9 and `frame` is a Vote too new for it, so it closes the connection.
     pub(crate) fn is_unknown_to(&self, node: NodeId, frame: &[u8]) -> bool {
         let newest = VoteRequest::VERSIONS.end().to_be_bytes();
-        self.legacy_voters.contains(&node)
-            && api_of(frame) == ApiKeys::Vote
-            && frame[2..4] == newest
+        self.legacy_voters.contains(&node) && api_of(frame) == ApiKey::Vote && frame[2..4] == newest
     }
 
     pub(crate) const fn has_legacy_voters(&self) -> bool {
@@ -263,17 +261,17 @@ impl Network {
     /// Removes pre-votes from the ApiVersions response of a node that imitates Kafka 3.9. Returns any other
     /// response unchanged.
     pub(crate) fn response_of(&self, node: NodeId, request: &[u8], response: Bytes) -> Bytes {
-        if !self.legacy_voters.contains(&node) || api_of(request) != ApiKeys::ApiVersions {
+        if !self.legacy_voters.contains(&node) || api_of(request) != ApiKey::ApiVersions {
             return response;
         }
         let version = i16::from_be_bytes([request[2], request[3]]);
         let correlation_id = correlation_of(&response);
         let (_, mut body) =
             decode_response::<ApiVersionsRequest>(response, version).expect("a valid response");
-        for api in body.api_keys.iter_mut().filter(|api| api.api_key == ApiKeys::Vote.key()) {
+        for api in body.api_keys.iter_mut().filter(|api| api.api_key == ApiKey::Vote.key()) {
             api.max_version -= 1;
         }
-        let frame = response_frame(ApiKeys::ApiVersions, version, correlation_id, &body);
+        let frame = encode_response(ApiKey::ApiVersions, version, correlation_id, &body);
         frame.expect("a valid response").bytes.slice(4..)
     }
 

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ottla_broker::{Call, CallError, Channel, TrafficClass};
-use ottla_protocol::ApiKeys;
+use ottla_protocol::ApiKey;
 
 use super::Simulation;
 use super::lifecycle::Task;
@@ -37,7 +37,7 @@ pub(crate) struct PeerQueue {
 #[derive(Clone, Copy)]
 pub(crate) struct PeerConnection {
     pub(crate) id: ConnectionId,
-    last_api: ApiKeys,
+    last_api: ApiKey,
     last_used: u64,
 }
 
@@ -163,8 +163,8 @@ impl Simulation {
 }
 
 /// A marker of transaction V1 does not identify its transaction, so a late one would end the next one, in Kafka too.
-fn may_arrive_late(api: ApiKeys, has_v1_transactions: bool) -> bool {
-    api != ApiKeys::WriteTxnMarkers || !has_v1_transactions
+fn may_arrive_late(api: ApiKey, has_v1_transactions: bool) -> bool {
+    api != ApiKey::WriteTxnMarkers || !has_v1_transactions
 }
 
 #[cfg(test)]
@@ -173,8 +173,8 @@ mod tests {
 
     #[test]
     fn only_the_markers_of_transaction_v1_never_arrive_late() {
-        assert!(!may_arrive_late(ApiKeys::WriteTxnMarkers, true));
-        assert!(may_arrive_late(ApiKeys::WriteTxnMarkers, false));
-        assert!(may_arrive_late(ApiKeys::AlterPartition, true));
+        assert!(!may_arrive_late(ApiKey::WriteTxnMarkers, true));
+        assert!(may_arrive_late(ApiKey::WriteTxnMarkers, false));
+        assert!(may_arrive_late(ApiKey::AlterPartition, true));
     }
 }

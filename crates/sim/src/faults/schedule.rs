@@ -1,6 +1,6 @@
 //! Chooses the faults of a run at random: first a subset of the kinds, then times, targets and durations.
 
-use ottla_protocol::ApiKeys;
+use ottla_protocol::ApiKey;
 use ottla_testkit::Rng;
 
 use super::correlated::{self, Correlated};
@@ -74,25 +74,25 @@ impl FaultKind {
 }
 
 /// The APIs that can trigger a fault. They change state, so their sender must handle an unknown outcome.
-const TRIGGERS: [ApiKeys; 12] = [
-    ApiKeys::AlterPartition,
-    ApiKeys::BrokerRegistration,
-    ApiKeys::AssignReplicasToDirs,
-    ApiKeys::AllocateProducerIds,
-    ApiKeys::Envelope,
-    ApiKeys::Vote,
-    ApiKeys::BeginQuorumEpoch,
-    ApiKeys::EndQuorumEpoch,
-    ApiKeys::FetchSnapshot,
-    ApiKeys::AddPartitionsToTxn,
-    ApiKeys::WriteTxnMarkers,
-    ApiKeys::WriteShareGroupState,
+const TRIGGERS: [ApiKey; 12] = [
+    ApiKey::AlterPartition,
+    ApiKey::BrokerRegistration,
+    ApiKey::AssignReplicasToDirs,
+    ApiKey::AllocateProducerIds,
+    ApiKey::Envelope,
+    ApiKey::Vote,
+    ApiKey::BeginQuorumEpoch,
+    ApiKey::EndQuorumEpoch,
+    ApiKey::FetchSnapshot,
+    ApiKey::AddPartitionsToTxn,
+    ApiKey::WriteTxnMarkers,
+    ApiKey::WriteShareGroupState,
 ];
 
 /// A message that starts a fault: a request between nodes as it arrives, or its response as it is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Trigger {
-    pub(crate) api: ApiKeys,
+    pub(crate) api: ApiKey,
     pub(crate) direction: Direction,
 }
 
@@ -245,7 +245,7 @@ fn frozen_leader_faults(topology: Topology, rng: &mut Rng) -> Vec<(u64, Fault)> 
     let (at, duration) = (rng.between(4 * SECOND, 6 * SECOND), 4 * SECOND);
     let restart = Fault::new(FaultKind::Restart, 2, duration);
     let freeze = Fault {
-        triggers: vec![Trigger { api: ApiKeys::AlterPartition, direction: Direction::ToServer }],
+        triggers: vec![Trigger { api: ApiKey::AlterPartition, direction: Direction::ToServer }],
         variant: Some(Variant::FullMetadataLog),
         ..Fault::new(FaultKind::FullDisk, 1, topology.failover_time() + 5 * SECOND)
     };
@@ -269,7 +269,7 @@ fn failover_fault(topology: Topology, rng: &mut Rng) -> Fault {
 fn add_triggers(fault: &mut Fault, topology: Topology, rng: &mut Rng) {
     let direction = *rng.pick(&[Direction::ToServer, Direction::ToServer, Direction::ToClient]);
     let apis = match rng.below(2) {
-        0 => vec![ApiKeys::AlterPartition],
+        0 => vec![ApiKey::AlterPartition],
         _ => TRIGGERS.into_iter().filter(|_| rng.chance(1, 3)).collect(),
     };
     fault.triggers = apis.into_iter().map(|api| Trigger { api, direction }).collect();

@@ -92,8 +92,7 @@ impl Disk for Hooked {
 /// A log of three sealed segments with transactions, some of them aborted.
 fn written<D: Disk>(disk: Arc<D>) -> (Log, Model) {
     let options = unclean(Offset(0));
-    let (mut log, _) =
-        Log::with_settings(disk, PathBuf::from(DIR), small_compacted(), options).unwrap();
+    let (mut log, _) = Log::open(disk, PathBuf::from(DIR), small_compacted(), options).unwrap();
     log.sync(at(0)).unwrap();
     let mut model = Model::default();
     for _ in 0..3 {

@@ -258,8 +258,7 @@ fn a_log_whose_directory_was_renamed_is_found_there_once_it_is_flushed() {
     let moving = PathBuf::from("/data/moving");
     let shared = Arc::new(disk.clone());
     let (mut log, _) =
-        Log::with_settings(Arc::clone(&shared), moving.clone(), config(), unclean(Offset(0)))
-            .unwrap();
+        Log::open(Arc::clone(&shared), moving.clone(), config(), unclean(Offset(0))).unwrap();
     append(&mut log, &batch(0, &["a", "b"])).unwrap();
     flush(&mut log);
     assert_eq!(log.flushed_offset(), Offset(2));

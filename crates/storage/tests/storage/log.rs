@@ -250,7 +250,7 @@ fn a_flush_reports_writeback_errors_of_an_evicted_file() {
     let open_files = OpenFiles::new(1);
     let open = |name: &str| {
         let disk = LogDisk::new(Arc::new(disk.clone()), Arc::clone(&open_files));
-        Log::with_settings(disk, Path::new("/data").join(name), small(), clean()).unwrap().0
+        Log::open(disk, Path::new("/data").join(name), small(), clean()).unwrap().0
     };
     let (mut log, mut other) = (open("t-0"), open("u-0"));
     append(&mut log, &batch(0, &["x"])).unwrap();
@@ -269,7 +269,7 @@ fn a_flush_of_many_segments_holds_few_descriptors_and_syncs_all() {
             disk.refuse_tree_syncs();
         }
         let one_file = LogDisk::new(Arc::new(disk.clone()), OpenFiles::new(1));
-        let (mut log, _) = Log::with_settings(one_file, DIR.into(), small(), clean()).unwrap();
+        let (mut log, _) = Log::open(one_file, DIR.into(), small(), clean()).unwrap();
         for offset in 0..200 {
             append(&mut log, &batch(offset, &["x"])).unwrap();
             log.roll(at(0)).unwrap();

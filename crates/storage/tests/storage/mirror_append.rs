@@ -24,7 +24,7 @@ fn disk() -> MemDisk {
 
 fn open_mirror(disk: &MemDisk, config: &LogSettings) -> Log {
     let settings = config.with_topic(|topic| topic.ottla_mirror_state = Some("active".into()));
-    Log::with_settings(Arc::new(disk.clone()), DIR.into(), settings, unclean(Offset(0))).unwrap().0
+    Log::open(Arc::new(disk.clone()), DIR.into(), settings, unclean(Offset(0))).unwrap().0
 }
 
 fn options(offset: i64) -> BatchOptions {

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_config::{BrokerConfig, Settings};
 use ottla_locks::Mutex;
 use ottla_metadata::{ConfigResource, Image};
-use ottla_protocol::MetadataMessage;
+use ottla_protocol::MetadataRecord;
 use ottla_protocol::messages::TopicRecord;
 
 use super::rollback::{LostRetention, Suspension};
@@ -321,7 +321,7 @@ fn only_own_topics_and_portable_settings_are_described() {
     ] {
         let topic_id = Uuid([id; 16]);
         let topic = TopicRecord { name: name.into(), topic_id, ..Default::default() };
-        image.replay(&MetadataMessage::Topic(topic)).unwrap();
+        image.replay(&MetadataRecord::Topic(topic)).unwrap();
         for (key, value) in settings(overrides) {
             image
                 .replay(&ConfigResource::topic(name).config_record(&key, Some(&value)).record)

@@ -98,7 +98,7 @@ mod tests {
         for (now, (leader, isr, leader_epoch, since)) in (0..).zip(steps) {
             let mut image = Image::default();
             image
-                .apply(&TopicRecord { name: "t".into(), topic_id, ..Default::default() }.into())
+                .replay(&TopicRecord { name: "t".into(), topic_id, ..Default::default() }.into())
                 .unwrap();
             let (replicas, isr) = (vec![1, 2, 3], isr.to_vec());
             let record = PartitionRecord {

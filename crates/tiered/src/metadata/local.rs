@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Offset;
 use ottla_protocol::records::batches;
-use ottla_replication::ReplicaJob;
+use ottla_replication::ReplicationJob;
 use ottla_replication::partition::{Isolation, Partition, PartitionError, Read};
 use ottla_storage::{BatchRules, validate_batch};
 
@@ -116,7 +116,7 @@ fn append(run: &Run<'_>, replica: &Arc<Partition>, batch: &[u8]) -> Result<(), A
         reason: error.to_string(),
     })?;
     if replica.append(&batch, None, run.now).map_err(rejected)?.flush {
-        run.metadata.deps.flushes.submit(ReplicaJob::Flush(Arc::clone(replica)));
+        run.metadata.deps.flushes.submit(ReplicationJob::Flush(Arc::clone(replica)));
     }
     Ok(())
 }

@@ -38,7 +38,7 @@ use ottla_config::{MetadataTopicConfig, REMOTE_LOG_METADATA_TOPIC};
 use ottla_locks::{Mutex, RwLock};
 use ottla_metadata::ControllerCommand;
 use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex};
-use ottla_replication::{PartitionKey, Partitions, ReplicaJob};
+use ottla_replication::{PartitionKey, Partitions, ReplicationJob};
 use ottla_rpc::{ControllerClient, ControllerReply, PeerClient, Sender};
 use ottla_runtime::wait::{Waiter, Wake};
 use ottla_runtime::{MetadataCache, Scheduler};
@@ -64,7 +64,7 @@ pub struct MetadataDeps {
     /// Runs its jobs.
     pub runtime: Arc<dyn Scheduler<RemoteJob>>,
     /// Runs the flushes that local appends require.
-    pub flushes: Arc<dyn Scheduler<ReplicaJob>>,
+    pub flushes: Arc<dyn Scheduler<ReplicationJob>>,
     /// The metadata image and the configuration.
     pub cache: Arc<MetadataCache>,
     /// Reaches the other leaders of metadata partitions.

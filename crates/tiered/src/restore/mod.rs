@@ -20,7 +20,6 @@ mod live;
 #[cfg(test)]
 mod tests;
 
-pub use crate::compat::Attachment;
 pub use attach::{Replay, TargetTopic};
 pub use catalog::{Catalog, LEADER_EPOCH_MARGIN, TopicRecord, TopicStatus};
 pub use chain::{Chain, Expected, Findings, Head, head_candidates, rank};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_protocol::ApiKeys;
+use ottla_protocol::ApiKey;
 
 use super::client_config::{Client, ClientConfig};
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
@@ -52,7 +52,7 @@ fn run(options: &Options) -> Outcome {
 
 /// Formats one line for each API that this client knows, and one for each unknown API that the broker lists.
 fn lines(connection: &Connection) -> Vec<String> {
-    let known = ApiKeys::all().filter(|key| key.on_broker() && !key.versions().is_empty());
+    let known = ApiKey::all().filter(|key| key.on_broker() && !key.versions().is_empty());
     let known = known.map(|key| {
         let name = format!("\t{key}({}): ", key.key());
         match connection.versions.get(&key.key()) {
@@ -63,10 +63,10 @@ fn lines(connection: &Connection) -> Vec<String> {
             }
         }
     });
-    let is_unknown = |key| ApiKeys::from_key(key).is_none_or(|key| !key.on_broker());
+    let is_unknown = |key| ApiKey::from_key(key).is_none_or(|key| !key.on_broker());
     let unknown = connection.versions.iter().filter(|(key, _)| is_unknown(**key));
     let unknown = unknown.map(|(key, (low, high))| {
-        let name = ApiKeys::from_key(*key).map_or("UNKNOWN", ApiKeys::name);
+        let name = ApiKey::from_key(*key).map_or("UNKNOWN", ApiKey::name);
         format!("\t{name}({key}): {}", range(*low, *high))
     });
     known.chain(unknown).collect()

@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use ottla_protocol::MetadataMessage;
+use ottla_protocol::MetadataRecord;
 use ottla_protocol::codec::{Element, Inspect, Inspector, Message, decode_prefix};
 use ottla_protocol::log_record::{
     GroupRecordKey, GroupRecordValue, RecordError, ShareRecordKey, ShareRecordValue,
@@ -45,7 +45,7 @@ pub(crate) fn record(decode: Decode, key: Option<Bytes>, value: Option<Bytes>) -
         Decode::Transactions => coordinator!(TransactionRecordKey, TransactionRecordValue),
         Decode::ShareState => coordinator!(ShareRecordKey, ShareRecordValue),
         Decode::Metadata => {
-            let shown = value.map(|value| match MetadataMessage::decode(value.clone()) {
+            let shown = value.map(|value| match MetadataRecord::decode(value.clone()) {
                 Ok((record, version)) => versioned(record.name(), version, &record),
                 Err(error) => unreadable(&error, &value),
             });

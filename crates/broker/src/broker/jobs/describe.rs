@@ -4,12 +4,12 @@ use std::fmt;
 
 use ottla_replication::ReplicationJob;
 
-use super::{BrokerJob, NodeJob, Work};
+use super::{Job, NodeJob, Work};
 use crate::coordinator::CoordinatorJob;
 use crate::log::LogJob;
 use crate::quorum::QuorumJob;
 
-impl fmt::Debug for BrokerJob {
+impl fmt::Debug for Job {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
             Work::Quorum(job) => match job {
@@ -59,7 +59,6 @@ impl fmt::Debug for BrokerJob {
                     write!(f, "change replicas in {}", directory.path.display())
                 }
                 NodeJob::Report(..) => f.write_str("report to a console"),
-                NodeJob::External { description, .. } => f.write_str(description),
             },
         }
     }

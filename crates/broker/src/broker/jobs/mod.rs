@@ -10,8 +10,9 @@ mod run;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_coordinator::ShareKey;
 use ottla_replication::ReplicationJob;
-use ottla_replication::partition::Directory;
+use ottla_replication::partition::{Directory, Partition};
 use ottla_rpc::Probe;
 use ottla_runtime::wait::Promise;
 use ottla_tiered::RemoteJob;
@@ -19,19 +20,15 @@ use ottla_tiered::RemoteJob;
 #[doc(hidden)]
 pub use self::placement::JobKind;
 pub use self::placement::JobQueue;
-use crate::Broker;
-pub use crate::compat::jobs::{Due, Job, LogTask};
-#[doc(hidden)]
-pub use crate::compat::renamed::Lane;
 use crate::coordinator::CoordinatorJob;
 use crate::log::LogJob;
-pub use crate::log::{FLUSH_CHECK_MS, JobSequence};
+pub use crate::log::{DirectoryWork, FLUSH_CHECK_MS, JobSequence};
 use crate::quorum::QuorumJob;
 use crate::share::DeadLetterWork;
 
 /// A unit of blocking work, which [`Broker::run_job`] executes.
 #[doc(hidden)]
-pub struct BrokerJob(pub(crate) Work);
+pub struct Job(pub(crate) Work);
 
 /// A job, by the component that submitted it.
 pub(crate) enum Work {
@@ -56,13 +53,31 @@ pub(crate) enum NodeJob {
     ChangeReplicas(Arc<Directory>),
     /// Responds to a query from another node's web console.
     Report(Bytes, Arc<Promise<Option<Bytes>>>),
-    /// Background work that a program which embeds the broker has requested.
-    External { description: String, sequence: JobSequence, run: Box<dyn FnOnce(&Broker) + Send> },
+}
+
+impl Job {
+    /// Returns the job that syncs a partition's log.
+    #[must_use]
+    pub fn flush(partition: Arc<Partition>) -> Self {
+        LogJob::Flush(partition).into()
+    }
+
+    /// Returns the job that responds to a query from another node's web console.
+    #[must_use]
+    pub fn report(query: Bytes, response: Arc<Promise<Option<Bytes>>>) -> Self {
+        NodeJob::Report(query, response).into()
+    }
+
+    /// Returns the job that tells the group coordinator that a share partition has the state of an earlier group.
+    #[must_use]
+    pub fn share_state_fenced(key: ShareKey) -> Self {
+        CoordinatorJob::ShareStateFenced(key).into()
+    }
 }
 
 macro_rules! from_component_jobs {
     ($($component:ident($job:ty);)*) => {
-        $(impl From<$job> for BrokerJob {
+        $(impl From<$job> for Job {
             fn from(job: $job) -> Self {
                 Self(Work::$component(job))
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_replication::partition::{Directory, Partition};
 use ottla_replication::{Fetched, ReplicationJob};
 
-use super::{BrokerJob, JobSequence, NodeJob, Work};
+use super::{Job, JobSequence, NodeJob, Work};
 use crate::coordinator::CoordinatorJob;
 use crate::log::LogJob;
 use crate::quorum::QuorumJob;
@@ -53,7 +53,7 @@ pub enum JobKind<'a> {
     Other,
 }
 
-impl BrokerJob {
+impl Job {
     /// Returns the queue that this job runs on.
     #[must_use]
     pub fn queue(&self) -> JobQueue {
@@ -80,7 +80,7 @@ impl BrokerJob {
             Work::Share(_) => JobQueue::Reads,
             Work::Tiered(_) => JobQueue::Background,
             Work::Node(job) => match job {
-                NodeJob::CheckHealth | NodeJob::External { .. } => JobQueue::Background,
+                NodeJob::CheckHealth => JobQueue::Background,
                 NodeJob::ChangeReplicas(_) => JobQueue::Metadata,
                 NodeJob::Report(..) => JobQueue::Reports,
             },
@@ -128,7 +128,6 @@ impl BrokerJob {
             Work::Log(LogJob::StartCleaners) | Work::Node(NodeJob::CheckHealth) => {
                 JobSequence::Health
             }
-            Work::Node(NodeJob::External { sequence, .. }) => *sequence,
             _ => JobSequence::Node,
         }
     }

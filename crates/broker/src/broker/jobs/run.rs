@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_replication::partition::Partition;
 
-use super::{BrokerJob, NodeJob, Work};
+use super::{Job, NodeJob, Work};
 use crate::Broker;
 use crate::coordinator::CoordinatorJob;
 use crate::log::{DirectoryWork, LogJob};
@@ -13,7 +13,7 @@ use crate::quorum::QuorumJob;
 impl Broker {
     /// Runs a job to completion. The environment calls this on a thread that may block.
     #[doc(hidden)]
-    pub fn run_job(&self, job: BrokerJob) {
+    pub fn run_job(&self, job: Job) {
         match job.0 {
             Work::Quorum(job) => self.run_quorum_job(job),
             Work::Liveness(probe) => self.quorum.fence_dead_broker(probe),
@@ -24,6 +24,11 @@ impl Broker {
             Work::Tiered(job) => job.run(),
             Work::Node(job) => self.run_node_job(job),
         }
+    }
+
+    /// Does recurring work in every log directory now, on the calling thread, instead of at its timer.
+    pub fn run_in_all_directories(&self, work: DirectoryWork) {
+        self.logs.run_all(work);
     }
 
     fn run_quorum_job(&self, job: QuorumJob) {
@@ -88,7 +93,6 @@ impl Broker {
             NodeJob::Report(request, promise) => {
                 promise.complete(self.env().report(self, &request))
             }
-            NodeJob::External { run, .. } => run(self),
         }
     }
 

@@ -54,7 +54,7 @@ impl FutureLog {
         };
         let config = partition.log_settings();
         // Recovered records need no sync here: the whole future log is synced before the switch.
-        let opened = Log::with_settings(ctx.log_disk.clone(), path.clone(), config, options);
+        let opened = Log::open(ctx.log_disk.clone(), path.clone(), config, options);
         let (mut log, _) = opened.inspect_err(|error| {
             if error.is_fatal() {
                 self.target.take_offline(&error.to_string());

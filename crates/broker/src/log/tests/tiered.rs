@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_metadata::Image;
 use ottla_protocol::ids::{BrokerId, Offset};
 use ottla_protocol::messages::{ConfigRecord, PartitionRecord, TopicRecord};
-use ottla_protocol::{MetadataMessage, Uuid};
+use ottla_protocol::{MetadataRecord, Uuid};
 use ottla_runtime::Runtime;
 use ottla_storage::dirs::{FormatParams, format_dirs};
 use ottla_testkit::MemDisk;
@@ -35,7 +35,7 @@ pub(super) fn tiered_image(directory: Uuid) -> Arc<Image> {
         directories: vec![directory],
         ..PartitionRecord::default()
     };
-    let setting = |name: &str, value: &str| -> MetadataMessage {
+    let setting = |name: &str, value: &str| -> MetadataRecord {
         let record = ConfigRecord {
             resource_type: 2,
             resource_name: "orders".into(),
@@ -47,7 +47,7 @@ pub(super) fn tiered_image(directory: Uuid) -> Arc<Image> {
     };
     let settings =
         [setting("remote.storage.enable", "true"), setting("local.retention.ms", "5000")];
-    let records: [MetadataMessage; 2] = [created.into(), partition.into()];
+    let records: [MetadataRecord; 2] = [created.into(), partition.into()];
     image(records.into_iter().chain(settings))
 }
 

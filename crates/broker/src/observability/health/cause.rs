@@ -4,9 +4,6 @@ const UNTIL_RESOLVED: Option<i64> = None;
 const ONE_MINUTE: Option<i64> = Some(60_000);
 const TEN_MINUTES: Option<i64> = Some(10 * 60_000);
 
-/// Ends the subject of a certificate's issue once the certificate has expired, which is critical.
-pub const EXPIRED_SUFFIX: &str = " (expired)";
-
 enum Severity {
     /// The issue affects one client, or warns of a future failure.
     Warning,
@@ -14,15 +11,13 @@ enum Severity {
     Critical,
     /// A warning until the issue affects a client.
     CriticalOnceNeeded,
-    /// A warning until the subject ends in [`EXPIRED_SUFFIX`].
-    CriticalOnceExpired,
 }
 
 macro_rules! causes {
     ($($(#[$doc:meta])* $id:ident = $name:literal, $severity:ident, $quiet_ms:ident;)*) => {
         /// The cause of a health issue. Issues are listed in the order of their causes.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-        pub(crate) enum NodeCause {
+        pub enum NodeCause {
             $($(#[$doc])* $id,)*
         }
 
@@ -30,7 +25,8 @@ macro_rules! causes {
 
         impl NodeCause {
             /// The cause's name in the log, the metrics and `ottla doctor`.
-            pub(crate) const fn name(self) -> &'static str {
+            #[must_use]
+            pub const fn name(self) -> &'static str {
                 match self { $(Self::$id => $name,)* }
             }
 
@@ -68,8 +64,10 @@ causes! {
     InSyncReplicas = "in-sync-replicas", Warning, ONE_MINUTE;
     /// A disk is low on space.
     DiskLow = "disk-low", Warning, UNTIL_RESOLVED;
+    /// A certificate that a listener presents has expired.
+    ExpiredCertificate = "certificate", Critical, UNTIL_RESOLVED;
     /// A certificate expires soon, or new keys could not be applied.
-    Certificate = "certificate", CriticalOnceExpired, UNTIL_RESOLVED;
+    Certificate = "certificate", Warning, UNTIL_RESOLVED;
     /// A client uses an API version that is too old or too new.
     UnsupportedVersion = "old-client", Warning, TEN_MINUTES;
     /// A consumer requests the KIP-848 group protocol, which is disabled.
@@ -115,35 +113,15 @@ causes! {
 
 impl NodeCause {
     /// Whether an issue with this cause is critical after it has affected clients `count` times.
-    pub(crate) fn is_critical(self, subject: &str, count: u64) -> bool {
+    pub(super) const fn is_critical(self, count: u64) -> bool {
         match self.severity() {
             Severity::Warning => false,
             Severity::Critical => true,
             Severity::CriticalOnceNeeded => count > 0,
-            Severity::CriticalOnceExpired => names_expired_certificate(subject),
         }
     }
 
     pub(super) const fn bit(self) -> u64 {
         1 << self as u8
-    }
-}
-
-/// Whether a subject marks an expired certificate. The released `Broker::report_certificate` has no other parameter
-/// for that, so its callers append [`EXPIRED_SUFFIX`].
-fn names_expired_certificate(subject: &str) -> bool {
-    subject.ends_with(EXPIRED_SUFFIX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::names_expired_certificate;
-
-    #[test]
-    fn only_the_released_suffix_marks_an_expired_certificate() {
-        assert!(names_expired_certificate("CLIENT (expired)"));
-        for subject in ["CLIENT", "CLIENT (expiry)", "CLIENT (rejected)", "next start", "others"] {
-            assert!(!names_expired_certificate(subject), "{subject}");
-        }
     }
 }

@@ -10,13 +10,11 @@ mod space;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-pub use cause::EXPIRED_SUFFIX;
-pub(crate) use cause::NodeCause;
+pub use cause::NodeCause;
 use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
 use space::SpaceMessage;
 
-pub use crate::compat::health::{Cause, HealthIssue};
 use crate::observability::names::shortened;
 
 /// The tagged field of DescribeLogDirs and DescribeQuorum that asks for a health report, and carries it.
@@ -39,23 +37,30 @@ const TEXT_CHARS_MAX: usize = 80;
 const MESSAGE_BYTES_MAX: usize = 1500;
 
 /// An unresolved problem that affects clients, or soon will.
-#[derive(Debug, Clone)]
-pub(crate) struct Issue {
-    pub(crate) cause: NodeCause,
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HealthIssue {
+    /// The category of the problem.
+    pub cause: NodeCause,
     /// The affected topic, directory, client or other resource.
-    pub(crate) subject: String,
+    pub subject: String,
     /// The message for the operator: the symptom, its cause and the remedy.
-    pub(crate) message: String,
+    pub message: String,
     /// The time of the first occurrence.
-    pub(crate) since: Timestamp,
+    pub since: Timestamp,
     /// The number of times that clients were affected.
-    pub(crate) count: u64,
+    pub count: u64,
     pub(crate) last_seen: Monotonic,
     /// The parts of `message`, if the issue is about disk space.
     pub(crate) space: Option<SpaceMessage>,
 }
 
-impl Issue {
+impl HealthIssue {
+    /// Whether the issue blocks clients, which makes `ottla doctor` fail.
+    #[must_use]
+    pub const fn is_critical(&self) -> bool {
+        self.cause.is_critical(self.count)
+    }
+
     /// Whether the issue has not occurred for `millis` milliseconds.
     pub(crate) fn is_quiet(&self, millis: i64, now: Now) -> bool {
         now.monotonic >= self.last_seen.plus_millis(millis)
@@ -159,7 +164,7 @@ impl HealthIssues {
     }
 
     /// Resolves the issues that match `is_over`, and those not seen within their cause's timeout.
-    pub(crate) fn resolve(&self, now: Now, is_over: impl Fn(&Issue) -> bool) {
+    pub(crate) fn resolve(&self, now: Now, is_over: impl Fn(&HealthIssue) -> bool) {
         if self.causes.load(Ordering::Relaxed) == 0 {
             return;
         }
@@ -178,7 +183,7 @@ impl HealthIssues {
     /// Returns the current issues, most severe first.
     #[must_use]
     pub fn all(&self) -> Vec<HealthIssue> {
-        self.current.lock().0.values().cloned().map(HealthIssue::new).collect()
+        self.current.lock().0.values().cloned().collect()
     }
 
     fn update_causes(&self, current: &Registry) {
@@ -189,7 +194,7 @@ impl HealthIssues {
 
 /// The current issues by cause and subject, without locking or logging.
 #[derive(Debug, Default)]
-struct Registry(BTreeMap<(NodeCause, String), Issue>);
+struct Registry(BTreeMap<(NodeCause, String), HealthIssue>);
 
 impl Registry {
     /// Adds `count` occurrences to an issue. Returns its message if it is new.
@@ -229,7 +234,7 @@ impl Registry {
             message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
             message.push('…');
         }
-        let issue = Issue {
+        let issue = HealthIssue {
             cause,
             subject: key.1.clone(),
             message: message.clone(),
@@ -242,8 +247,8 @@ impl Registry {
         Some(message)
     }
 
-    fn resolve(&mut self, now: Now, is_over: impl Fn(&Issue) -> bool) -> Vec<Issue> {
-        let ends = |issue: &Issue| {
+    fn resolve(&mut self, now: Now, is_over: impl Fn(&HealthIssue) -> bool) -> Vec<HealthIssue> {
+        let ends = |issue: &HealthIssue| {
             let quiet = issue.cause.quiet_ms().is_some_and(|ms| issue.is_quiet(ms, now));
             quiet || is_over(issue)
         };
@@ -335,11 +340,10 @@ mod tests {
     #[test]
     fn a_certificate_is_critical_once_it_has_expired() {
         let issues = HealthIssues::default();
-        for subject in ["A (expiry)".to_owned(), format!("B{EXPIRED_SUFFIX}")] {
-            issues.update_certificate(&subject, Some(String::new()), at(0));
-        }
+        issues.raise_certificate("A", String::new(), false, at(0));
+        issues.raise_certificate("B", String::new(), true, at(0));
         let critical: Vec<_> = issues.all().iter().map(HealthIssue::is_critical).collect();
-        assert_eq!(critical, [false, true]);
+        assert_eq!(critical, [true, false]);
     }
 
     #[test]

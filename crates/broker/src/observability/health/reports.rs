@@ -109,15 +109,21 @@ impl HealthIssues {
         }
     }
 
-    /// Raises or updates a certificate's issue, or resolves it if `message` is `None`.
-    pub(crate) fn update_certificate(&self, subject: &str, message: Option<String>, now: Now) {
-        let cause = NodeCause::Certificate;
-        match message {
-            Some(message) => self.raise_or_replace(cause, subject, now, message),
-            None if self.has(cause) => {
-                self.resolve(now, |issue| issue.cause == cause && issue.subject == subject);
-            }
-            None => {}
-        }
+    /// Raises or updates a certificate's issue.
+    pub(crate) fn raise_certificate(
+        &self,
+        subject: &str,
+        message: String,
+        has_expired: bool,
+        now: Now,
+    ) {
+        let cause =
+            if has_expired { NodeCause::ExpiredCertificate } else { NodeCause::Certificate };
+        self.raise_or_replace(cause, subject, now, message);
+    }
+
+    pub(crate) fn resolve_certificate(&self, subject: &str, now: Now) {
+        let causes = [NodeCause::ExpiredCertificate, NodeCause::Certificate];
+        self.resolve(now, |issue| causes.contains(&issue.cause) && issue.subject == subject);
     }
 }

@@ -10,7 +10,7 @@ use super::{HealthIssues, NodeCause};
 /// The advice until the next check of the disk usage has a specific one.
 const GENERAL_ADVICE: &str = "Lower retention.ms, delete topics, or add disk space";
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SpaceMessage {
     /// Whole sentences, each followed by a space.
     finding: String,

@@ -9,7 +9,7 @@ use ottla_metadata::{
 };
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
 use ottla_protocol::messages::ProducerIdsRecord;
-use ottla_protocol::{MetadataMessage, Uuid};
+use ottla_protocol::{MetadataRecord, Uuid};
 use ottla_raft::VoterSet;
 
 use super::partitions::Survey;
@@ -228,6 +228,6 @@ fn add_to_history(
     replay(image, history.to_record().record)
 }
 
-fn replay(image: &mut Image, record: impl Into<MetadataMessage>) -> Result<(), QuorumError> {
+fn replay(image: &mut Image, record: impl Into<MetadataRecord>) -> Result<(), QuorumError> {
     image.replay(&record.into()).map_err(QuorumError::replay)
 }

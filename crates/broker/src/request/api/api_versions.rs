@@ -4,7 +4,7 @@ use ottla_protocol::messages::api_versions_response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
 };
 use ottla_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use ottla_protocol::{ApiKeys, ErrorCode};
+use ottla_protocol::{ApiKey, ErrorCode};
 
 use super::{APIS, ApiHandler, Reply, Row, Rule, error_response};
 use crate::request::context::Context;
@@ -71,8 +71,8 @@ fn api(row: &Row) -> ApiVersion {
     }
 }
 
-const fn is_telemetry(key: ApiKeys) -> bool {
-    matches!(key, ApiKeys::GetTelemetrySubscriptions | ApiKeys::PushTelemetry)
+const fn is_telemetry(key: ApiKey) -> bool {
+    matches!(key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry)
 }
 
 fn response(ctx: &Context<'_>) -> ApiVersionsResponse {

@@ -6,7 +6,7 @@ use bytestring::ByteString;
 use ottla_config::Operation::{Append, Delete, Set};
 use ottla_config::{BrokerConfig, BrokerLayer, Change, Source, apply_broker};
 use ottla_metadata::ConfigResource;
-use ottla_protocol::{ApiKeys, ErrorCode};
+use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_security::Resource;
 
 use super::Operation;
@@ -248,7 +248,7 @@ fn check_alterable(
     }
     let (kind, name) = key;
     // Only IncrementalAlterConfigs can alter loggers; AlterConfigs rejects them for every principal.
-    if *kind != BROKER_LOGGER || ctx.request.row.api == ApiKeys::IncrementalAlterConfigs {
+    if *kind != BROKER_LOGGER || ctx.request.row.api == ApiKey::IncrementalAlterConfigs {
         check(ctx, Operation::AlterConfigs, *kind, name)?;
     }
     // A controller accepts any broker id: each broker validates its own settings against its config file.

@@ -6,12 +6,12 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_metadata::{Image, RestoredTopic};
 use ottla_protocol::codec::Message;
-use ottla_protocol::frame::{ReceivedRequest, decode_response};
+use ottla_protocol::frame::{RequestFrame, decode_response};
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
 use ottla_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
-use ottla_protocol::{ApiKeys, ErrorCode};
+use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_security::Resource;
 
 use super::{ApiHandler, Operation, Reply, Rule, controller};
@@ -96,7 +96,7 @@ pub(crate) struct NewTopics {
 impl NewTopics {
     /// Reads the controller's `response` to a forwarded `request`; `None` if it created no topic.
     pub(crate) fn of(ctx: &Context<'_>, request: &Bytes, response: &Bytes) -> Option<Self> {
-        if ctx.request.row.api != ApiKeys::CreateTopics {
+        if ctx.request.row.api != ApiKey::CreateTopics {
             return None;
         }
         let (_, response) =
@@ -120,7 +120,7 @@ impl NewTopics {
 }
 
 fn is_validate_only(request: &Bytes) -> Option<bool> {
-    let ReceivedRequest { mut body, version, .. } = ReceivedRequest::parse(request.clone()).ok()?;
+    let RequestFrame { mut body, version, .. } = RequestFrame::parse(request.clone()).ok()?;
     Some(CreateTopicsRequest::decode(&mut body, version).ok()?.validate_only)
 }
 

@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use ottla_protocol::codec::{Decoder, Message};
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::{DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse};
-use ottla_protocol::{ApiKeys, ErrorCode};
+use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_runtime::wait::Promise;
 
 use super::{
@@ -35,27 +35,27 @@ pub const QUESTION: [u8; 2] = (-1_i16).to_be_bytes();
 const QUERY_TIMEOUT_MS: i32 = 30_000;
 
 /// The APIs that a console sends to other brokers. Keep those of the previous release for rolling upgrades.
-const CONSOLE_APIS: &[ApiKeys] = &[
-    ApiKeys::AlterShareGroupOffsets,
-    ApiKeys::ApiVersions,
-    ApiKeys::ConsumerGroupDescribe,
-    ApiKeys::DeleteGroups,
-    ApiKeys::DeleteRecords,
-    ApiKeys::DescribeConfigs,
-    ApiKeys::DescribeGroups,
-    ApiKeys::DescribeLogDirs,
-    ApiKeys::DescribeProducers,
-    ApiKeys::DescribeShareGroupOffsets,
-    ApiKeys::DescribeUserScramCredentials,
-    ApiKeys::Fetch,
-    ApiKeys::InitProducerId,
-    ApiKeys::ListOffsets,
-    ApiKeys::Metadata,
-    ApiKeys::OffsetCommit,
-    ApiKeys::OffsetFetch,
-    ApiKeys::Produce,
-    ApiKeys::ShareGroupDescribe,
-    ApiKeys::StreamsGroupDescribe,
+const CONSOLE_APIS: &[ApiKey] = &[
+    ApiKey::AlterShareGroupOffsets,
+    ApiKey::ApiVersions,
+    ApiKey::ConsumerGroupDescribe,
+    ApiKey::DeleteGroups,
+    ApiKey::DeleteRecords,
+    ApiKey::DescribeConfigs,
+    ApiKey::DescribeGroups,
+    ApiKey::DescribeLogDirs,
+    ApiKey::DescribeProducers,
+    ApiKey::DescribeShareGroupOffsets,
+    ApiKey::DescribeUserScramCredentials,
+    ApiKey::Fetch,
+    ApiKey::InitProducerId,
+    ApiKey::ListOffsets,
+    ApiKey::Metadata,
+    ApiKey::OffsetCommit,
+    ApiKey::OffsetFetch,
+    ApiKey::Produce,
+    ApiKey::ShareGroupDescribe,
+    ApiKey::StreamsGroupDescribe,
 ];
 
 pub(super) struct Envelope;
@@ -106,7 +106,7 @@ fn run_console_query(ctx: &Context<'_>, query: &[u8]) -> Reply<EnvelopeResponse>
     let promise = Promise::new();
     let deadline = ctx.deadline(QUERY_TIMEOUT_MS);
     let query = Bytes::copy_from_slice(query);
-    ctx.env.submit_job(NodeJob::Report(query, Arc::clone(&promise)).into());
+    ctx.env.submit(NodeJob::Report(query, Arc::clone(&promise)).into());
     Reply::wait(wait_until(deadline, move |ctx, expired| match promise.take(ctx.waiter) {
         Some(Some(report)) => {
             Some(EnvelopeResponse { response_data: Some(report), ..Default::default() })
@@ -174,7 +174,7 @@ fn unwrap_request(
         tracing::debug!("rejected a forwarded request: {error}");
         match error {
             RouteError::UnknownApi { key, .. }
-                if ApiKeys::from_key(key).and_then(super::find).is_some() =>
+                if ApiKey::from_key(key).and_then(super::find).is_some() =>
             {
                 ErrorCode::InvalidRequest
             }
@@ -206,7 +206,7 @@ fn unwrap_request(
 
 /// Whether an embedded request reads or writes records. Only a console sends those, and they count for its user.
 fn carries_records(request: &RequestInfo) -> bool {
-    matches!(request.row.api, ApiKeys::Fetch | ApiKeys::Produce)
+    matches!(request.row.api, ApiKey::Fetch | ApiKey::Produce)
 }
 
 /// Moves the traffic of a completed request from the node that forwarded it to the console user.

@@ -1,6 +1,6 @@
 //! Limits on the size of one request. They bound the memory and the time that its handler needs.
 
-use ottla_protocol::ApiKeys;
+use ottla_protocol::ApiKey;
 use ottla_protocol::codec::{ApiRequest, DecodeError, Decoder};
 
 use super::{Row, Throttle};
@@ -74,7 +74,7 @@ pub(super) fn is_expensive(ctx: &Context<'_>, cost: usize) -> bool {
     let max =
         if is_data_path(ctx.request.row) { DATA_PATH_INLINE_COST_MAX } else { INLINE_COST_MAX };
     // Never queue an Envelope: the request inside it is queued too, and would wait for the Envelope's slot.
-    cost > max && !is_control_plane(ctx) && ctx.request.row.api != ApiKeys::Envelope
+    cost > max && !is_control_plane(ctx) && ctx.request.row.api != ApiKey::Envelope
 }
 
 fn is_data_path(row: &Row) -> bool {

@@ -115,13 +115,12 @@ use ottla_replication::partition::Partition;
 
 use ottla_protocol::codec::{ApiRequest, DecodeError, Decoder, Message};
 use ottla_protocol::ids::Monotonic;
-use ottla_protocol::{ApiKey, ApiKeys, ErrorCode, frame};
+use ottla_protocol::{ApiKey, ErrorCode, frame};
 pub use ottla_security::Operation;
 use ottla_security::Resource;
 
 use self::limits::Rejection;
 use crate::clients::listener::ListenerKind;
-pub use crate::compat::apis::{Handler, ResponseOf, TABLE, row};
 use crate::observability::metrics::{Latencies, Metrics};
 use crate::request::connection::{Part, Response};
 use crate::request::context::Context;
@@ -296,10 +295,7 @@ pub enum Throttle {
 /// One API's entry in `APIS`: its handler, and how its requests are routed and limited.
 pub struct Row {
     /// The API.
-    pub api: ApiKeys,
-    /// The API of a row of [`TABLE`]. It has no meaning for an API that Kafka 4.4 lacks.
-    #[deprecated(note = "use `api`")]
-    pub key: ApiKey,
+    pub api: ApiKey,
     /// The supported request versions.
     pub versions: RangeInclusive<i16>,
     /// The lowest version that ApiVersions advertises. It may be below the lowest accepted one.
@@ -343,15 +339,9 @@ impl Row {
         })
     }
 
-    #[expect(deprecated, reason = "fills the released field")]
     const fn new<R: ApiRequest>(versions: RangeInclusive<i16>, rule: Rule, run: Run) -> Self {
         Self {
             api: R::API,
-            key: match ApiKey::from_key(R::API.key()) {
-                Some(key) => key,
-                // No released item returns the row of a later API, so any key serves.
-                None => ApiKey::LeaderAndIsr,
-            },
             advertised_min: *versions.start(),
             versions,
             rule,
@@ -384,7 +374,7 @@ impl Row {
     #[must_use]
     pub fn is_served_on(&self, kind: ListenerKind) -> bool {
         // Brokers do not advertise Envelope, and its handler restricts it to the inter-broker listener.
-        self.is_advertised_on(kind) || (kind, self.api) == (ListenerKind::Broker, ApiKeys::Envelope)
+        self.is_advertised_on(kind) || (kind, self.api) == (ListenerKind::Broker, ApiKey::Envelope)
     }
 
     /// Whether ApiVersions lists the API on listeners of this kind, as the request's schema specifies.
@@ -528,7 +518,8 @@ pub(super) fn is_forwardable(frame: &[u8]) -> bool {
 }
 
 /// Returns the row of an API, if it is supported.
-pub(crate) fn find(api: ApiKeys) -> Option<&'static Row> {
+#[must_use]
+pub fn find(api: ApiKey) -> Option<&'static Row> {
     APIS.iter().find(|row| row.api == api)
 }
 
@@ -666,12 +657,15 @@ pub(super) fn unsupported_version(ctx: &Context<'_>) -> ErasedReply {
 pub(super) fn encode<R: Message>(ctx: &Context<'_>, response: &R) -> Result<Response, String> {
     let request = ctx.request;
     let encoded =
-        frame::response_frame(request.row.api, request.version, request.correlation_id, response)
+        frame::encode_response(request.row.api, request.version, request.correlation_id, response)
             .map_err(|error| {
-            let name = request.row.name();
-            tracing::error!("failed to encode the {name} v{} response: {error}", request.version);
-            format!("failed to encode the response: {error}")
-        })?;
+                let name = request.row.name();
+                tracing::error!(
+                    "failed to encode the {name} v{} response: {error}",
+                    request.version
+                );
+                format!("failed to encode the response: {error}")
+            })?;
     let mut attached: Vec<Option<_>> = ctx.take_attached().into_iter().map(Some).collect();
     let mut parts = Vec::with_capacity(encoded.splices.len() * 2 + 1);
     let mut bytes = encoded.bytes;
@@ -717,7 +711,7 @@ impl Metrics {
     }
 
     /// Returns the number of started requests for every API of the table.
-    pub fn request_counts(&self) -> impl Iterator<Item = (ApiKeys, u64)> {
+    pub fn request_counts(&self) -> impl Iterator<Item = (ApiKey, u64)> {
         APIS.iter().map(move |row| (row.api, self.request_count(row.api)))
     }
 }

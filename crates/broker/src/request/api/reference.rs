@@ -52,7 +52,7 @@ pub fn reference_markdown() -> String {
             }
             Throttle::Exempt => "exempt from all quotas".to_owned(),
         };
-        let listeners = if row.api == ottla_protocol::ApiKeys::Envelope {
+        let listeners = if row.api == ottla_protocol::ApiKey::Envelope {
             "controller, [inter-broker](security.md#forwarded-requests)"
         } else if !row.is_served_on(ListenerKind::Broker) {
             "controller"

@@ -114,7 +114,7 @@ impl TestBroker {
             }
             assert_eq!(self.connection.should_close(), None);
             let job = self.env.jobs.lock().pop_front().expect("the answer waits for nothing");
-            self.broker.run(job);
+            self.broker.run_job(job);
             self.connection.poll(self.env.now());
         };
         let mut bytes = Vec::new();

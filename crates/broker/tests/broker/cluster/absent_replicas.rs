@@ -31,7 +31,7 @@ fn start_stopped(mut cluster: Cluster, replicas: &[i32]) -> Cluster {
 }
 
 fn is_replica_fetch(call: &Call) -> bool {
-    is_api(call, ApiKeys::Fetch) && call.to.port.is_multiple_of(10)
+    is_api(call, ApiKey::Fetch) && call.to.port.is_multiple_of(10)
 }
 
 impl Cluster {
@@ -155,7 +155,7 @@ fn a_follower_with_stale_metadata_keeps_its_tombstones() {
     let mut cluster = start(3, &[1, 2, 3]);
     cluster.write_key("deleted", true);
     cluster.holds =
-        |from, call| from == 2 && is_api(call, ApiKeys::Fetch) && !is_replica_fetch(call);
+        |from, call| from == 2 && is_api(call, ApiKey::Fetch) && !is_replica_fetch(call);
     cluster.run_for(600);
     cluster.stop_replica(3);
     cluster.write_key("deleted", false);

@@ -54,14 +54,14 @@ fn heartbeats_have_their_own_connection_and_time_out_within_the_session() {
     cluster.node(2).connect().ask(cluster.node(2), 5, &CreateTopicsRequest::default());
     cluster.run_for(600);
     let sent = |key| &cluster.held.iter().find(|(_, call)| is_api(call, key)).unwrap().1;
-    assert_ne!(sent(ApiKeys::BrokerHeartbeat).channel, sent(ApiKeys::Envelope).channel);
-    assert!(sent(ApiKeys::BrokerHeartbeat).timeout <= Duration::from_secs(1));
+    assert_ne!(sent(ApiKey::BrokerHeartbeat).channel, sent(ApiKey::Envelope).channel);
+    assert!(sent(ApiKey::BrokerHeartbeat).timeout <= Duration::from_secs(1));
 }
 
 #[test]
 fn a_voter_change_does_not_share_a_connection_with_other_forwarded_requests() {
     let mut cluster = Cluster::start(2);
-    cluster.holds = |_, call| is_api(call, ApiKeys::Envelope);
+    cluster.holds = |_, call| is_api(call, ApiKey::Envelope);
     cluster.node(2).connect().ask(cluster.node(2), 0, &m::AddRaftVoterRequest::default());
     cluster.node(2).connect().ask(cluster.node(2), 5, &CreateTopicsRequest::default());
     cluster.step(10);
@@ -72,7 +72,7 @@ fn a_voter_change_does_not_share_a_connection_with_other_forwarded_requests() {
 fn controller_socket_timeout_limits_one_attempt() {
     let mut cluster = Cluster::start(2);
     cluster.restart_with(2, "controller.socket.timeout.ms", "700");
-    cluster.holds = |_, call| is_api(call, ApiKeys::Envelope);
+    cluster.holds = |_, call| is_api(call, ApiKey::Envelope);
     cluster.node(2).connect().ask(cluster.node(2), 5, &CreateTopicsRequest::default());
     cluster.step(10);
     assert_eq!(cluster.held[0].1.timeout, Duration::from_millis(700));
@@ -88,7 +88,7 @@ fn the_control_tick_takes_no_partition_lock() {
     // It would deadlock here.
     cluster.replica(2, "t").with_replica(|_, _| node.broker.tick_control()).unwrap();
     let calls = node.world.take_calls();
-    for key in [ApiKeys::BrokerHeartbeat, ApiKeys::AlterPartition] {
+    for key in [ApiKey::BrokerHeartbeat, ApiKey::AlterPartition] {
         assert!(calls.iter().any(|call| is_api(call, key)), "{key:?}");
     }
 }
@@ -131,7 +131,7 @@ fn a_dynamic_setting_is_checked_against_the_file_of_its_broker() {
 fn an_unexpected_registration_error_is_retried() {
     let mut cluster = Cluster::stopped(2, 1);
     cluster.start_node(1);
-    cluster.holds = |_, call| is_api(call, ApiKeys::BrokerRegistration);
+    cluster.holds = |_, call| is_api(call, ApiKey::BrokerRegistration);
     cluster.prepare(2);
     cluster.until(|cluster| !cluster.held.is_empty(), "registering");
     let (_, call) = cluster.held.remove(0);
@@ -143,7 +143,7 @@ fn an_unexpected_registration_error_is_retried() {
 #[test]
 fn a_rejected_heartbeat_is_not_repeated_at_once() {
     let mut cluster = Cluster::start(2);
-    cluster.holds = |_, call| is_api(call, ApiKeys::BrokerHeartbeat);
+    cluster.holds = |_, call| is_api(call, ApiKey::BrokerHeartbeat);
     cluster.until(|cluster| !cluster.held.is_empty(), "sending a heartbeat");
     cluster.run_for(600);
     assert_eq!(cluster.held.len(), 1, "only one is in flight");

@@ -1,6 +1,7 @@
 //! Metadata deltas with many changes, also while a broker is down or starting.
 
 use super::*;
+use ottla_broker::jobs::DirectoryWork;
 
 fn recreate(cluster: &Cluster, topic: &str, brokers: &[i32]) {
     let request = m::DeleteTopicsRequest {
@@ -54,7 +55,7 @@ fn a_topic_that_is_recreated_while_a_broker_is_down_inherits_nothing() {
         (0..3).for_each(|offset| assert_eq!(cluster.produce(1, "t", "old"), Some((0, offset))));
         cluster.delete_records(1, "t", 2);
         cluster.run_for(1000);
-        cluster.node(2).broker.run(ottla_broker::jobs::Job::CheckpointRecoveryPoints);
+        cluster.node(2).broker.run_in_all_directories(DirectoryWork::RecoveryPoints);
         cluster.kill(2);
         cluster.until(|cluster| cluster.is_fenced(2), "without broker 2");
         match lost {
@@ -143,5 +144,5 @@ fn a_setting_that_changes_while_its_log_is_opened_applies() {
     broker.take_over_metadata().iter().for_each(|task| broker.open_log(task));
     cluster.configure((2, "t"), &[("retention.ms", "12345")]);
     broker.serve().unwrap();
-    assert_eq!(cluster.replica(2, "t").log_config().retention_ms, 12345);
+    assert_eq!(cluster.replica(2, "t").log_settings().topic.retention_ms, 12345);
 }

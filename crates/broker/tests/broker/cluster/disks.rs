@@ -1,6 +1,7 @@
 //! Full, hung and failed log directories.
 
 use super::*;
+use ottla_broker::jobs::DirectoryWork;
 
 const MORE: &str = "/more";
 
@@ -58,8 +59,7 @@ fn the_isr_check_skips_a_locked_partition_and_returns_to_it() {
     cluster.create("paused", &[2, 1]);
     cluster.create("t", &[2, 1]);
     assert!(!share_directory(&cluster, "paused", "t"));
-    cluster.holds =
-        |from, call| from == 1 && is_api(call, ApiKeys::Fetch) && call.to.port % 10 == 0;
+    cluster.holds = |from, call| from == 1 && is_api(call, ApiKey::Fetch) && call.to.port % 10 == 0;
     cluster.run_for(600);
     for topic in ["paused", "t"] {
         cluster.ask(2, 9, &ProduceRequest { acks: 1, ..produce_request(topic, "x") }).unwrap();
@@ -87,7 +87,7 @@ fn each_log_directory_has_its_own_fetcher_also_after_a_move() {
     assert_eq!(cluster.produce(1, "t", "x"), Some((0, 0)));
     // The fetcher of the second directory makes no progress, as if it waited for its disk.
     let second: fn(i32, &Call) -> bool =
-        |from, call| from == 2 && is_api(call, ApiKeys::Fetch) && call.channel.0 == 1;
+        |from, call| from == 2 && is_api(call, ApiKey::Fetch) && call.channel.0 == 1;
     cluster.holds = second;
     cluster.run_for(600);
     assert_eq!(cluster.produce(1, "other", "x"), Some((0, 0)));
@@ -182,7 +182,7 @@ fn the_last_isr_member_with_a_hung_disk_yields_to_an_eligible_leader_replica() {
     let mut cluster = Cluster::start(2);
     cluster.create("t", &[2, 1]);
     cluster.configure((2, "t"), &[("min.insync.replicas", "2")]);
-    cluster.holds = |from, call| from == 1 && is_api(call, ApiKeys::Fetch);
+    cluster.holds = |from, call| from == 1 && is_api(call, ApiKey::Fetch);
     cluster.run_for(1000);
     cluster.produce(2, "t", "x");
     cluster.run_for(46_000);
@@ -197,7 +197,7 @@ fn a_broker_with_stale_metadata_yields_to_an_eligible_leader_replica_that_it_saw
     let mut cluster = Cluster::start(3);
     cluster.create("t", &[2, 3]);
     cluster.configure((2, "t"), &[("min.insync.replicas", "2")]);
-    cluster.holds = |from, call| from == 3 && is_api(call, ApiKeys::BrokerHeartbeat);
+    cluster.holds = |from, call| from == 3 && is_api(call, ApiKey::BrokerHeartbeat);
     cluster.run_for(12_000);
     assert!(cluster.is_fenced(3));
     cluster.disks[1].fail(full("*/__cluster_metadata-0/*"));
@@ -249,7 +249,7 @@ fn a_new_replica_goes_to_another_directory_when_the_first_fails() {
 #[test]
 fn a_directory_assignment_is_retried_until_it_succeeds() {
     let mut cluster = with_two_directories();
-    cluster.holds = |_, call| is_api(call, ApiKeys::AssignReplicasToDirs);
+    cluster.holds = |_, call| is_api(call, ApiKey::AssignReplicasToDirs);
     cluster.create("t", &[2]);
     cluster.run_without_responses(40_000);
     cluster.heal();
@@ -304,7 +304,7 @@ fn a_move_between_directories_drops_what_the_follower_truncated() {
     assert_eq!(cluster.produce(2, "t", "committed"), Some((0, 0)));
     // The copy takes an uncommitted record, and then waits for its assignment.
     cluster.holds = |from, call| {
-        is_api(call, ApiKeys::AssignReplicasToDirs)
+        is_api(call, ApiKey::AssignReplicasToDirs)
             || (from, call.line) == (1, TrafficClass::Replicas)
     };
     cluster.run_for(1000);
@@ -342,7 +342,7 @@ fn with_tiered_topic() -> Cluster {
     };
     let place = BatchPlace { base: end.offset.plus(1), epoch: end.epoch, timestamp: end.timestamp };
     let batches =
-        write_batches(&[ottla_metadata::VersionedMessage::v0(setting)], place, BATCH_BYTES_MAX)
+        write_batches(&[ottla_metadata::VersionedRecord::v0(setting)], place, BATCH_BYTES_MAX)
             .unwrap();
     let (disk, log) =
         (cluster.disks[0].clone(), "/data/__cluster_metadata-0/00000000000000000000.log");
@@ -452,7 +452,7 @@ fn the_future_log_of_a_move_replaces_a_log_whose_disk_failed() {
     let mut cluster = with_two_directories();
     cluster.create("t", &[2]);
     assert_eq!(cluster.produce(2, "t", "only copy"), Some((0, 0)));
-    cluster.holds = |_, call| is_api(call, ApiKeys::AssignReplicasToDirs);
+    cluster.holds = |_, call| is_api(call, ApiKey::AssignReplicasToDirs);
     begin_move(&mut cluster);
     cluster.run_for(200);
     // The controller records the new directory, and the broker dies before it switches.
@@ -473,7 +473,7 @@ fn a_log_that_could_not_be_opened_keeps_its_checkpoints_and_is_recovered_later()
     cluster.create("t", &[2]);
     (0..3).for_each(|offset| assert_eq!(cluster.produce(2, "t", "x"), Some((0, offset))));
     assert_eq!(cluster.delete_records(2, "t", 2), (0, 2));
-    cluster.node(2).broker.run(ottla_broker::jobs::Job::CheckpointRecoveryPoints);
+    cluster.node(2).broker.run_in_all_directories(DirectoryWork::RecoveryPoints);
     cluster.kill(2);
     cluster.disks[1].fail(Fault::on(OpKind::Open).path("/data/t-0/*").error(Errno::NoSpace));
     cluster.start_node(2);

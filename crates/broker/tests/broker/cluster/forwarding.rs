@@ -53,7 +53,7 @@ fn the_broker_enforces_the_throttle_time_of_the_controller() {
 fn create_topics_waits_for_the_brokers_metadata_unless_it_only_validates() {
     for (version, validate_only) in [(4, false), (7, false), (4, true), (7, true)] {
         let mut cluster = Cluster::start(2);
-        cluster.holds = |_, call| is_api(call, ApiKeys::Fetch);
+        cluster.holds = |_, call| is_api(call, ApiKey::Fetch);
         cluster.until(|cluster| !cluster.held.is_empty(), "holding the metadata fetch");
         let mut client = cluster.node(2).connect();
         let request = CreateTopicsRequest { validate_only, ..creation("t", 1) };

@@ -25,8 +25,7 @@ fn with_added_replica() -> Cluster {
     let mut cluster = Cluster::start(3);
     cluster.create("t", &[1]);
     assert_eq!(cluster.produce(1, "t", "x"), Some((0, 0)));
-    cluster.holds =
-        |from, call| from == 2 && is_api(call, ApiKeys::Fetch) && call.to.port % 10 == 0;
+    cluster.holds = |from, call| from == 2 && is_api(call, ApiKey::Fetch) && call.to.port % 10 == 0;
     cluster.begin_reassignment("t", &[1, 2], true);
     cluster
 }
@@ -62,8 +61,7 @@ fn a_fetch_with_a_diverging_epoch_does_not_count_as_progress() {
     let mut cluster = Cluster::start(3);
     cluster.create("t", &[3, 1, 2]);
     assert_eq!(cluster.produce(3, "t", "x"), Some((0, 0)));
-    cluster.holds =
-        |from, call| from == 2 && is_api(call, ApiKeys::Fetch) && call.to.port % 10 == 0;
+    cluster.holds = |from, call| from == 2 && is_api(call, ApiKey::Fetch) && call.to.port % 10 == 0;
     cluster.kill(3);
     cluster.until(|cluster| cluster.leader("t") == 1, "led by broker 1");
     assert_eq!(cluster.produce(1, "t", "y"), None);
@@ -92,7 +90,7 @@ fn the_lag_of_an_idle_follower_counts_from_its_last_fetch() {
         cluster.run_for(40_000);
         assert_eq!(cluster.replica(1, "t").requests.fetch.get(), reads);
         cluster.holds =
-            |from, call| from == 2 && is_api(call, ApiKeys::Fetch) && call.to.port % 10 == 0;
+            |from, call| from == 2 && is_api(call, ApiKey::Fetch) && call.to.port % 10 == 0;
         cluster.run_for(silent_ms);
         assert_eq!(cluster.isr("t"), [1, 2], "the follower lacks no record");
         cluster.produce(1, "t", "y");

@@ -247,7 +247,7 @@ fn replicas_agree_on_gaps_and_the_log_start_across_a_leader_change() {
     assert_eq!((cluster.mirror_idle_s(3), cluster.mirror_idle_s(2)), (Some(2), None));
     assert_eq!((cluster.mirror(3, &[], FAR), cluster.mirror_idle_s(3)), (Ok(FAR), Some(0)));
 
-    cluster.holds = |_, call| is_api(call, ApiKeys::Fetch) && i32::from(call.to.port) == PORTS + 30;
+    cluster.holds = |_, call| is_api(call, ApiKey::Fetch) && i32::from(call.to.port) == PORTS + 30;
     cluster.run_for(1000);
     let lost = [data(FAR + 6), data(2 * FAR)];
     let delayed = cluster.mirror_request(3, &lost, 0);

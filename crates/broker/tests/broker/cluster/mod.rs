@@ -51,8 +51,7 @@ use ottla_protocol::messages::{
     UpdateFeaturesRequest, share_fetch_request,
 };
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
-use ottla_protocol::{ApiKeys, ErrorCode, messages as m};
-use ottla_protocol::{Records, ids::Timestamp};
+use ottla_protocol::{ApiKey, ErrorCode, Records, ids::Timestamp, messages as m};
 use ottla_raft::{Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter, VoterSet};
 use ottla_storage::Disk;
 use ottla_test_node::node::{
@@ -91,7 +90,7 @@ struct Cluster {
     store: Option<std::sync::Arc<ottla_tiered::test_store::TestStore>>,
 }
 
-fn is_api(call: &Call, key: ApiKeys) -> bool {
+fn is_api(call: &Call, key: ApiKey) -> bool {
     call.frame[4..6] == key.key().to_be_bytes()
 }
 

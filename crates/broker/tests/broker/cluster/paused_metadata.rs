@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_broker::Partition;
-use ottla_broker::jobs::Job;
+use ottla_broker::jobs::DirectoryWork;
 
 use super::*;
 
@@ -126,13 +126,13 @@ fn retention_waits_for_a_limit_that_was_raised_during_the_pause() {
         cluster.configure((2, "paused"), &[("retention.ms", "-1")]);
         cluster.run_for(600);
     });
-    cluster.node(2).broker.run(Job::Retention);
+    cluster.node(2).broker.run_in_all_directories(DirectoryWork::Retention);
     resume(&mut cluster);
     cluster.run_for(2000);
     assert_eq!(cluster.log_start(2, "paused"), 0);
     cluster.configure((2, "paused"), &[("retention.ms", "1")]);
     cluster.run_for(600);
-    cluster.node(2).broker.run(Job::Retention);
+    cluster.node(2).broker.run_in_all_directories(DirectoryWork::Retention);
     assert_eq!(cluster.log_start(2, "paused"), 1, "the old limit would have deleted the record");
 }
 

@@ -311,7 +311,7 @@ fn a_broker_that_was_down_keeps_the_metadata_that_the_controller_lost() {
 fn a_new_leader_reports_no_high_watermark_before_its_first_commit() {
     let mut cluster = Cluster::start_quorum(3);
     let old = cluster.controller(1);
-    cluster.holds = |_, call| is_api(call, ApiKeys::Fetch);
+    cluster.holds = |_, call| is_api(call, ApiKey::Fetch);
     cluster.kill(old);
     let successor = |c: &Cluster| (1..=3).find(|id| *id != old && c.controller(*id) == *id);
     cluster.until(|cluster| successor(cluster).is_some(), "led by another controller");
@@ -324,7 +324,7 @@ fn a_new_leader_reports_no_high_watermark_before_its_first_commit() {
         last_epoch: epoch,
         bytes_max: 1000,
     };
-    let read = broker.quorum.read_log(&fetch, broker.env().now(), None);
+    let read = broker.quorum.handle_fetch(&fetch, broker.env().now(), None);
     assert!(read.found.is_ok());
     assert_eq!(read.high_watermark, Offset::NONE);
 }
@@ -396,7 +396,7 @@ fn a_follower_fetches_again_after_a_corrupt_batch_or_one_of_a_later_epoch() {
     use ottla_raft::{ControlPlace, ControlRecord, encode_control};
     for is_corrupt in [false, true] {
         let mut cluster = Cluster::start(2);
-        cluster.holds = |from, call| from == 2 && is_api(call, ApiKeys::Fetch);
+        cluster.holds = |from, call| from == 2 && is_api(call, ApiKey::Fetch);
         cluster.until(|cluster| !cluster.held.is_empty(), "fetching");
         let broker = cluster.node(2).broker.clone();
         let (base, leader) = (broker.quorum.stats().log_end, broker.quorum.leader("CONTROLLER"));

@@ -364,7 +364,7 @@ fn a_log_with_a_higher_epoch_than_the_metadata_takes_no_records_until_a_recovery
             .broker
             .health_issues()
             .iter()
-            .any(|issue| issue.cause_name() == "stale-metadata")
+            .any(|issue| issue.cause.name() == "stale-metadata")
     );
     cluster.halt(&[1]);
     cluster.recover(&[1]);

@@ -412,7 +412,7 @@ fn a_log_that_stays_unopened_is_a_critical_health_issue() {
     cluster.create("t", &[2]);
     let is_reported = |cluster: &Cluster| {
         let issues = cluster.node(2).broker.health_issues();
-        issues.iter().any(|issue| issue.cause_name() == "unopened-log" && issue.is_critical())
+        issues.iter().any(|issue| issue.cause.name() == "unopened-log" && issue.is_critical())
     };
     assert!(!is_reported(&cluster));
     cluster.until(is_reported, "reported");
@@ -426,11 +426,11 @@ fn expanding() -> Cluster {
     ["a", "b"].iter().for_each(|topic| cluster.create(topic, &[2, 1, 3]));
     cluster.kill(3);
     cluster.until(|cluster| cluster.isr("a").len() == 2, "without broker 3");
-    cluster.holds = |_, call| is_api(call, ApiKeys::AlterPartition);
+    cluster.holds = |_, call| is_api(call, ApiKey::AlterPartition);
     cluster.start_node(3);
     cluster.run_without_responses(35_000);
     cluster.holds = |from, call| {
-        is_api(call, ApiKeys::AlterPartition) || (from, call.line) == (3, TrafficClass::Replicas)
+        is_api(call, ApiKey::AlterPartition) || (from, call.line) == (3, TrafficClass::Replicas)
     };
     cluster
 }
@@ -471,7 +471,7 @@ fn errors_in_an_alter_partition_response_apply_per_partition() {
         [("a", ErrorCode::IneligibleReplica), ("b", ErrorCode::NotController)].map(topic).into();
     let response = m::AlterPartitionResponse { topics, ..Default::default() };
     let frame =
-        ottla_protocol::frame::response_frame(ApiKeys::AlterPartition, 3, 0, &response).unwrap();
+        ottla_protocol::frame::encode_response(ApiKey::AlterPartition, 3, 0, &response).unwrap();
     let (_, call) = cluster.held.extract_if(.., |(from, _)| *from == 2).next().unwrap();
     call.complete(&cluster.node(2).broker, Ok(frame.bytes.slice(4..)));
     assert_eq!(cluster.produce(2, "a", "x"), Some((0, 0)), "definitely rejected");

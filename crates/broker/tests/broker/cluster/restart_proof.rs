@@ -126,7 +126,8 @@ fn a_topic_is_durably_unlisted_even_if_the_proof_cannot_be_written_again() {
 #[test]
 fn a_temporary_error_only_delays_the_end_of_synced_acknowledgements() {
     let mut cluster = last_replica(&["1"]);
-    let flush_messages = |cluster: &Cluster| cluster.replica(2, "t").topic_config().flush_messages;
+    let flush_messages =
+        |cluster: &Cluster| cluster.replica(2, "t").topic_settings().flush_messages;
     cluster.disks[1]
         .fail(Fault::on(OpKind::RemoveFile).path("*_restart_proof").error(Errno::NoSpace));
     cluster.configure((2, "t"), &[("flush.messages", "1000")]);

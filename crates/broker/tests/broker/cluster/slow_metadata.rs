@@ -74,7 +74,7 @@ fn a_deposed_leader_commits_nothing_under_a_lower_min_isr_that_it_learns_at_the_
     cluster.holds = |from, call| (from, call.line) == (2, TrafficClass::Controller);
     cluster.fail_held(CallError::NoAnswer);
     let replica = cluster.replica(2, "t");
-    cluster.until(|_| replica.topic_config().min_insync_replicas == 1, "reconfigured");
+    cluster.until(|_| replica.topic_settings().min_insync_replicas == 1, "reconfigured");
     let offsets = replica.with_replica(|_, it| (it.high_watermark.0, it.log_end.0)).unwrap();
     assert_eq!(offsets, (0, 1), "broker 3 is eligible, and lacks the record");
 }

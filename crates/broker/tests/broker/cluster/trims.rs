@@ -83,7 +83,7 @@ fn a_follower_that_must_restart_its_log_does_not_join_the_isr_by_an_earlier_fetc
     }
     cluster.fail_over(2, 3);
     cluster.holds = |from, call| {
-        (from == 2 && call.to.port.is_multiple_of(10)) || is_api(call, ApiKeys::AlterPartition)
+        (from == 2 && call.to.port.is_multiple_of(10)) || is_api(call, ApiKey::AlterPartition)
     };
     cluster.start_node(2);
     cluster.run_for(200);

@@ -113,7 +113,7 @@ fn the_last_isr_member_keeps_running_while_a_follower_rebuilds_from_it() {
 fn under_a_controller_that_ignores_the_report_the_directory_fails_if_another_replica_can_lead() {
     for (replicas, exits) in [(&[2, 3][..], true), (&[2], false)] {
         let mut cluster = start(replicas);
-        cluster.holds = |from, call| from == 2 && is_api(call, ApiKeys::BrokerHeartbeat);
+        cluster.holds = |from, call| from == 2 && is_api(call, ApiKey::BrokerHeartbeat);
         cluster.break_segment(2);
         cluster.run_for(600);
         cluster.answer_heartbeats_as_kafka();

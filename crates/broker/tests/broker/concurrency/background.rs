@@ -7,7 +7,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use ottla_broker::jobs::{Job, JobQueue, JobSequence};
+use ottla_broker::jobs::{DirectoryWork, Job, JobQueue, JobSequence};
 use ottla_protocol::Records;
 use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::ids::Offset;
@@ -68,7 +68,7 @@ impl Fixture {
         let key = key(&job);
         running.insert(key);
         drop(jobs);
-        self.node.broker.run(job);
+        self.node.broker.run_job(job);
         self.jobs.lock().1.remove(&key)
     }
 
@@ -431,7 +431,7 @@ fn retention_neither_waits_for_a_compaction_nor_changes_its_files() {
         || fixture.run_all(is_cleaner),
         || {
             let files = fixture.disk.tree();
-            fixture.node.broker.run(Job::Retention);
+            fixture.node.broker.run_in_all_directories(DirectoryWork::Retention);
             assert_eq!(fixture.disk.tree(), files);
         },
     );
@@ -460,7 +460,10 @@ fn a_hung_compaction_does_not_stop_retention_in_other_logs() {
     let configs = [("internal.segment.bytes", "20000"), ("retention.bytes", "20000")];
     fixture.create("other", 1, &configs);
     fixture.produce("other", 0..100);
-    fixture.while_hung(|| fixture.run_all(is_cleaner), || fixture.node.broker.run(Job::Retention));
+    fixture.while_hung(
+        || fixture.run_all(is_cleaner),
+        || fixture.node.broker.run_in_all_directories(DirectoryWork::Retention),
+    );
     assert!(fixture.numbers("other").len() < 50, "retention did not run");
 }
 
@@ -535,7 +538,7 @@ fn a_checkpoint_that_hangs_in_an_offline_directory_blocks_no_other_checkpoint() 
         let name = if fixture.directory("a") == MORE { "a" } else { "b" };
         fixture.partition(name).directory().take_offline("the disk hangs");
         // A replica fetcher does the same after a truncation.
-        fixture.node.broker.run(Job::CheckpointRecoveryPoints);
+        fixture.node.broker.run_in_all_directories(DirectoryWork::RecoveryPoints);
     });
 }
 
@@ -558,7 +561,7 @@ fn no_checkpoint_lists_a_deleted_log_when_its_name_is_reused() {
     let listed = || files.map(|file| fixture.checkpointed(DIR, file, "t").is_some());
     assert_eq!(listed(), [true; 3]);
     fixture.delete("t");
-    fixture.node.broker.run(Job::CheckpointRecoveryPoints);
+    fixture.node.broker.run_in_all_directories(DirectoryWork::RecoveryPoints);
     fixture.create("t", 1, &COMPACTED);
     assert_eq!(listed(), [false; 3]);
 }

@@ -2,7 +2,7 @@
 
 use ottla_broker::TrafficClass;
 use ottla_broker::coordinator::group::OFFSETS_TOPIC;
-use ottla_broker::observability::health::Cause;
+use ottla_broker::observability::health::NodeCause;
 use ottla_protocol::ids::{PartitionIndex, Timestamp};
 use ottla_protocol::records::{BatchBuilder, BatchOptions, WalkLimits, batches, records};
 use ottla_protocol::{Records, messages as m};
@@ -153,7 +153,7 @@ fn written(cluster: &mut Cluster, leader: i32) -> Vec<Vec<i64>> {
 
 fn is_reported(cluster: &Cluster, text: &str) -> bool {
     let issues = cluster.node(source_leader(cluster)).broker.health_issues();
-    issues.iter().any(|issue| issue.cause == Cause::DeadLetters && issue.sentence.contains(text))
+    issues.iter().any(|issue| issue.cause == NodeCause::DeadLetters && issue.message.contains(text))
 }
 
 fn carries_dead_letters(link: Link) -> bool {

@@ -1,7 +1,7 @@
 //! A coordinator shard whose log cannot be read for a while.
 
 use ottla_broker::coordinator::group::OFFSETS_TOPIC;
-use ottla_broker::observability::health::Cause;
+use ottla_broker::observability::health::NodeCause;
 use ottla_protocol::{ErrorCode, messages as m};
 use ottla_test_node::node::{Node, formatted};
 use ottla_testkit::MemDisk;
@@ -49,7 +49,7 @@ fn fail_load(disk: &MemDisk) -> Node {
 }
 
 fn is_reported(node: &Node) -> bool {
-    node.broker.health_issues().iter().any(|issue| issue.cause == Cause::CoordinatorLoad)
+    node.broker.health_issues().iter().any(|issue| issue.cause == NodeCause::CoordinatorLoad)
 }
 
 #[test]

@@ -150,7 +150,7 @@ fn a_late_fenced_initialization_does_not_delete_the_state() {
     let mut cluster = start();
     cluster.receive(accept(&cluster, 0));
     let key = ShareKey { group: "g".into(), topic_id: topic_id(&cluster), partition: 0 };
-    cluster.node(3).broker.run(Job::ShareForgotten(key));
+    cluster.node(3).broker.run_job(Job::share_state_fenced(key));
     cluster.pass(200);
     assert_eq!(lag(&mut cluster), RECORDS - 1);
 }

@@ -16,7 +16,7 @@ fn append(broker: &Broker, partition: &Arc<Partition>, bytes: usize) {
     let value = partition.log_end_offset().to_string();
     batch.append(now.wall, Some(&vec![0; bytes]), Some(value.as_bytes())).unwrap();
     if partition.append_own(&batch.build().unwrap(), None, now).unwrap().flush {
-        broker.env().submit(Job::Flush(Arc::clone(partition)));
+        broker.env().submit(Job::flush(Arc::clone(partition)));
     }
 }
 
@@ -36,7 +36,7 @@ fn moves_under_load(disk: &MemDisk, node: &Node, load: impl Fn() + Send + 'stati
     let has_moved = (0..60).any(|_| {
         node.world.advance(10);
         let _ = node.broker.tick();
-        node.world.next_job().into_iter().for_each(|job| node.broker.run(job));
+        node.world.next_job().into_iter().for_each(|job| node.broker.run_job(job));
         directory(node) == MORE
     });
     disk.during_next_sync(|| {});
@@ -98,7 +98,7 @@ fn a_flush_of_the_old_log_acknowledges_nothing_once_the_switch_has_begun() {
     move_to(&node, &mut node.connect(), MORE);
     node.run_jobs();
     append(&node.broker, &replica, 10);
-    assert!(matches!(node.world.next_job(), Some(Job::Flush(_))));
+    assert!(matches!(node.world.next_job().unwrap().kind(), ottla_broker::jobs::JobKind::Flush));
     // The queued flush reads its work after the future log's last fsync, and ends after the switch.
     let work = Arc::new(Mutex::new(None));
     let (broker, old, slot) = (Arc::clone(&node.broker), partition(&node), Arc::clone(&work));
@@ -113,7 +113,7 @@ fn a_flush_of_the_old_log_acknowledges_nothing_once_the_switch_has_begun() {
     assert_eq!(directory(&node), MORE);
     let must_flush_again = replica.flushed(Ok(work.lock().unwrap()), node.broker.env().now());
     assert_eq!((must_flush_again, replica.high_watermark()), (true, Offset(0)));
-    node.broker.run(Job::Flush(Arc::clone(&replica)));
+    node.broker.run_job(Job::flush(Arc::clone(&replica)));
     assert_complete(&node);
     assert_eq!(after(&disk.crash_drop_all(), 0).len() as i64, replica.log_end_offset().0);
 }

@@ -37,7 +37,7 @@ fn log_in(node: &Node, user: &str) -> Client {
 }
 
 fn frame<R: ApiRequest>() -> Bytes {
-    let version = *row(R::API.key()).unwrap().versions.end();
+    let version = *find(R::API).unwrap().versions.end();
     encode_request(version, 1, None, &R::default()).unwrap().bytes.slice(4..)
 }
 

@@ -262,7 +262,7 @@ fn an_unusable_dead_letter_topic_is_reported_before_a_record_is_lost() {
     let mut worker = Worker::start(&[whole(0..=0)], &[(DEAD_LETTER_TOPIC.0, "other")]);
     let issues = |worker: &Worker| {
         let all = worker.node.broker.health_issues();
-        all.iter().filter(|issue| issue.cause_name() == "dead-letters").count()
+        all.iter().filter(|issue| issue.cause.name() == "dead-letters").count()
     };
     assert_eq!(issues(&worker), 0, "the group has no session");
     worker.fetch(1);

@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use ottla_coordinator::{GroupOperation, Machine, TopicFilter};
 use ottla_metadata::Image;
 use ottla_protocol::messages as m;
-use ottla_protocol::{MetadataMessage, Uuid};
+use ottla_protocol::{MetadataRecord, Uuid};
 use ottla_testkit::Rng;
 
 use super::{Group, heartbeat, join};
 
-fn apply(group: &mut Group, record: impl Into<MetadataMessage>) {
+fn apply(group: &mut Group, record: impl Into<MetadataRecord>) {
     let mut image = Image::clone(group.node.image.as_ref().unwrap());
     image.replay(&record.into()).unwrap();
     group.node.delete_topics(image);

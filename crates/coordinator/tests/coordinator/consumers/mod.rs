@@ -51,7 +51,7 @@ use ottla_protocol::messages::{
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest,
     PartitionRecord, SyncGroupRequest, TopicRecord,
 };
-use ottla_protocol::{ByteString, ErrorCode, MetadataMessage, Uuid, codec};
+use ottla_protocol::{ByteString, ErrorCode, MetadataRecord, Uuid, codec};
 
 use crate::node::{Entry, GroupNode};
 
@@ -67,10 +67,10 @@ pub(crate) fn image(topics: &[(u128, i32)]) -> Image {
     for (id, partitions) in topics {
         let topic_id = Uuid::from_u128(*id);
         let record = TopicRecord { name: format!("t{id}").into(), topic_id, ..Default::default() };
-        image.replay(&MetadataMessage::Topic(record)).unwrap();
+        image.replay(&MetadataRecord::Topic(record)).unwrap();
         for partition_id in 0..*partitions {
             let record = PartitionRecord { partition_id, topic_id, ..Default::default() };
-            image.replay(&MetadataMessage::Partition(record)).unwrap();
+            image.replay(&MetadataRecord::Partition(record)).unwrap();
         }
     }
     image
@@ -620,10 +620,10 @@ fn the_metadata_hash_equals_kafkas() {
     let topic_id = Uuid::from_u128(0x2270_c23f_248d_4ecb_b823_2c9f_5843_33b6);
     let mut image = Image::default();
     let record = TopicRecord { name: "ta".into(), topic_id, ..Default::default() };
-    image.replay(&MetadataMessage::Topic(record)).unwrap();
+    image.replay(&MetadataRecord::Topic(record)).unwrap();
     for partition_id in 0..4 {
         let record = PartitionRecord { partition_id, topic_id, ..Default::default() };
-        image.replay(&MetadataMessage::Partition(record)).unwrap();
+        image.replay(&MetadataRecord::Partition(record)).unwrap();
     }
     let mut group = Group::new(&[], 0);
     group.node.delete_topics(image);

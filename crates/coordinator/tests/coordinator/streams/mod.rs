@@ -14,7 +14,7 @@ use ottla_protocol::messages::streams_group_heartbeat_request::{
 use ottla_protocol::messages::{
     PartitionRecord, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, TopicRecord,
 };
-use ottla_protocol::{ByteString, MetadataMessage, Uuid};
+use ottla_protocol::{ByteString, MetadataRecord, Uuid};
 
 use crate::node::GroupNode;
 
@@ -28,10 +28,10 @@ pub(crate) fn image(topics: &[(&str, i32)]) -> Image {
     for (id, (name, partitions)) in (1..).zip(topics) {
         let topic_id = Uuid::from_u128(id);
         let record = TopicRecord { name: (*name).into(), topic_id, ..Default::default() };
-        image.replay(&MetadataMessage::Topic(record)).unwrap();
+        image.replay(&MetadataRecord::Topic(record)).unwrap();
         for partition_id in 0..*partitions {
             let record = PartitionRecord { partition_id, topic_id, ..Default::default() };
-            image.replay(&MetadataMessage::Partition(record)).unwrap();
+            image.replay(&MetadataRecord::Partition(record)).unwrap();
         }
     }
     image

@@ -78,7 +78,7 @@ fn a_partition_that_joins_a_fetcher_during_its_checks_is_not_acknowledged_before
     follower.start();
     follower.respond(0, vec![follower.record(1, 10)]);
     let flush = only(follower.respond(SYNCED, vec![follower.record(0, 10)]));
-    let ReplicaJob::Flush(flushed) = flush else { panic!("expected a flush") };
+    let ReplicationJob::Flush(flushed) = flush else { panic!("expected a flush") };
     let work = flushed.flush_work().unwrap();
     flushed.flushed(work.run().map(|()| work.covers), follower.deps.runtime.now());
 

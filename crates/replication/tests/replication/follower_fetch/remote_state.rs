@@ -19,7 +19,7 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::private_tags::RELEASED_END;
 use ottla_protocol::records::crc32c;
-use ottla_protocol::{ApiKeys, ErrorCode, Records, Uuid};
+use ottla_protocol::{ApiKey, ErrorCode, Records, Uuid};
 use ottla_replication::partition::{Isolation, PartitionError, Read};
 use ottla_replication::{PartitionKey, RemoteBoundary, RemoteLogs};
 use ottla_storage::{EpochCache, RemoteState};
@@ -120,8 +120,8 @@ impl Tiered {
             }
             for sent in requests {
                 match sent.key() {
-                    ApiKeys::ListOffsets => self.list_offsets(sent),
-                    ApiKeys::OffsetForLeaderEpoch => self.end_of_epoch(sent),
+                    ApiKey::ListOffsets => self.list_offsets(sent),
+                    ApiKey::OffsetForLeaderEpoch => self.end_of_epoch(sent),
                     _ => assert!(self.follower.in_flight.insert(0, sent).is_none()),
                 }
             }

@@ -13,7 +13,7 @@ fn with_batch(batch: Vec<u8>) -> PartitionData {
 
 impl Follower {
     /// Responds to the requests for the latest and the earliest offsets. Returns the resulting jobs.
-    fn list_range(&mut self, range: impl Fn(i32) -> [i64; 2]) -> Vec<ReplicaJob> {
+    fn list_range(&mut self, range: impl Fn(i32) -> [i64; 2]) -> Vec<ReplicationJob> {
         let mut sent = self.deps.runtime.take_requests();
         if sent.len() > 1 {
             self.in_flight.insert(0, sent.pop().unwrap());
@@ -89,7 +89,7 @@ fn a_follower_without_leader_epochs_truncates_to_its_high_watermark_for_a_new_le
             follower.respond(0, vec![PartitionData { high_watermark: 1, ..with_batch(batch) }]);
         assert!(jobs.is_empty(), "these records are the current leader's");
     }
-    follower.run(ReplicaJob::Flush(follower.partition(0)));
+    follower.run(ReplicationJob::Flush(follower.partition(0)));
     follower.deps.runtime.take_requests();
     follower.deps.publish(image(topic("orders", &[3, LOCAL], 1)), &follower.partition(0));
     follower.manager.on_topics_changed(&follower.deps.cache.image(), &[TOPIC_ID].into());

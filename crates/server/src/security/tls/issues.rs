@@ -1,6 +1,5 @@
 //! Words the health issues of a listener's keys.
 
-use ottla_broker::observability::health::EXPIRED_SUFFIX;
 use ottla_config::BrokerConfig;
 use ottla_security::tls::{Expiry, Need};
 use rustls::pki_types::UnixTime;
@@ -19,6 +18,8 @@ pub(super) struct Issue {
     pub(super) message: String,
     /// Whether the issue is listed first: a certificate in use has expired, or the node could not restart.
     pub(super) is_urgent: bool,
+    /// Whether a certificate in use has expired, which is critical.
+    pub(super) has_expired: bool,
 }
 
 /// The current issues of a listener's keys.
@@ -33,7 +34,12 @@ pub(super) fn of_listener(entry: &ListenerKeys, config: &BrokerConfig, peers: Pe
             return None;
         }
         let subject = format!("{listener}{suffix}");
-        Some(Issue { subject, message: messages.join(". Also, "), is_urgent: false })
+        Some(Issue {
+            subject,
+            message: messages.join(". Also, "),
+            is_urgent: false,
+            has_expired: false,
+        })
     };
 
     let is_outage = |it: &&Expiry| is_presented && it.need == Need::Always && days_until(it) < 0;
@@ -41,8 +47,8 @@ pub(super) fn of_listener(entry: &ListenerKeys, config: &BrokerConfig, peers: Pe
     let (expired, expiring): (Vec<_>, Vec<_>) = due.partition(is_outage);
     problems.retain(|problem| problem.defect != Defect::Validity || expired.is_empty());
     let expired = expired.iter().map(|it| describe(listener, it, is_presented));
-    if let Some(outage) = issue(EXPIRED_SUFFIX, expired.collect()) {
-        all.push(Issue { is_urgent: true, ..outage });
+    if let Some(outage) = issue(" (expired)", expired.collect()) {
+        all.push(Issue { is_urgent: true, has_expired: true, ..outage });
     }
 
     let failed = state.problem.iter().map(|problem| {

@@ -71,11 +71,11 @@ impl KeyWatcher {
         let issues = self.check(&Arc::clone(&broker.config()), standing);
         for subject in std::mem::take(&mut self.reported) {
             if issues.iter().all(|issue| issue.subject != subject) {
-                broker.report_certificate(&subject, None);
+                broker.resolve_certificate(&subject);
             }
         }
-        for Issue { subject, message, .. } in issues {
-            broker.report_certificate(&subject, Some(message));
+        for Issue { subject, message, has_expired, .. } in issues {
+            broker.report_certificate(&subject, message, has_expired);
             self.reported.push(subject);
         }
     }
@@ -87,6 +87,7 @@ impl KeyWatcher {
         let immediately = false;
         keys.listeners.iter().for_each(|entry| entry.reload(config, standing, immediately));
         let obstacle = self.next_start.check(keys, config).map(|error| Issue {
+            has_expired: false,
             subject: RESTART_SUBJECT.to_owned(),
             message: format!("this node could not start or rejoin after a restart: {error}"),
             is_urgent: true,

@@ -120,7 +120,7 @@ fn a_fatal_error_halts_only_its_node() {
     fn panic_in_a_job(broker: &Broker) {
         let promise = Promise::<Option<Bytes>>::new();
         promise.on_complete(|_| panic!("planted"));
-        broker.env().submit(Job::Report(Bytes::new(), promise));
+        broker.env().submit(Job::report(Bytes::new(), promise));
     }
     fn fail_the_disk(broker: &Broker) {
         broker.directories()[0].take_offline("planted");

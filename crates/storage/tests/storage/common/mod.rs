@@ -53,7 +53,7 @@ pub(crate) fn open(
     options: OpenLog,
 ) -> Result<(Log, RecoveryReport), StorageError> {
     let (mut log, report) =
-        Log::with_settings(Arc::new(disk.clone()), PathBuf::from(DIR), config.clone(), options)?;
+        Log::open(Arc::new(disk.clone()), PathBuf::from(DIR), config.clone(), options)?;
     if report.must_sync {
         log.sync(at(0))?;
     }

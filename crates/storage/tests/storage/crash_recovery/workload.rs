@@ -114,8 +114,7 @@ pub(crate) fn open(disk: &MemDisk, config: &LogSettings, now: Now) -> Result<Log
         now,
     };
     let dir = PathBuf::from(ROOT).join("t-0");
-    let (mut log, report) =
-        Log::with_settings(Arc::new(disk.clone()), dir, config.clone(), options)?;
+    let (mut log, report) = Log::open(Arc::new(disk.clone()), dir, config.clone(), options)?;
     if report.must_sync {
         sync_recovered(disk, &mut log, now)?;
     }

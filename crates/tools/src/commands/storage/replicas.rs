@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ottla_metadata::Image;
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::records::{BatchView, records};
-use ottla_protocol::{MetadataMessage, Uuid};
+use ottla_protocol::{MetadataRecord, Uuid};
 use ottla_storage::dirs::log_dir_name;
 
 use super::capture::Log;
@@ -44,7 +44,7 @@ fn apply(image: &mut Image, path: &Path, start: i64) -> Outcome {
         }
         let found = records(&batch, &LIMITS).into_iter().flatten().map_while(Result::ok);
         for value in found.filter(|record| record.offset.0 >= start).filter_map(|r| r.value) {
-            if let Ok((record, _)) = MetadataMessage::decode(Bytes::copy_from_slice(&value)) {
+            if let Ok((record, _)) = MetadataRecord::decode(Bytes::copy_from_slice(&value)) {
                 let _ = image.replay(&record);
             }
         }

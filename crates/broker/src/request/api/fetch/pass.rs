@@ -282,6 +282,6 @@ fn submit_cold_read(ctx: &Context<'_>, partition: &Arc<Partition>, outcome: &Rea
     if !partition.begin_cold_read() {
         return false;
     }
-    ctx.env.submit_job(LogJob::ColdRead(Arc::clone(partition), cold.clone()).into());
+    ctx.env.submit(LogJob::ColdRead(Arc::clone(partition), cold.clone()).into());
     true
 }
