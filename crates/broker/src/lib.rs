@@ -36,8 +36,6 @@ pub use lifecycle::{Stage, StartupWait};
 pub use log::OpenTask;
 pub use ottla_replication::Partitions;
 pub use ottla_replication::partition::Partition;
-#[doc(hidden)]
-pub use ottla_rpc::RequestPurpose;
 pub use ottla_rpc::{CallError, Channel, ForwardedClient, TrafficClass};
 pub use ottla_runtime::{Identity, MemoryPlan, wait};
 pub use ottla_security::principal::ANONYMOUS;

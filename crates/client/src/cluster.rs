@@ -300,7 +300,6 @@ impl Cluster {
     }
 
     /// Requests the metadata of the named topics. With `may_create`, the broker may create the missing ones.
-    #[doc(hidden)]
     pub async fn topic_metadata(
         &mut self,
         names: &[String],
@@ -357,7 +356,6 @@ impl Cluster {
     }
 
     /// Like [`Self::topics`], for a caller that needs no leader.
-    #[doc(hidden)]
     pub async fn topics_without_waiting(
         &mut self,
         names: &[String],
@@ -366,7 +364,6 @@ impl Cluster {
     }
 
     /// Like [`Self::topic`], for a caller that needs no leader.
-    #[doc(hidden)]
     pub async fn topic_without_waiting(&mut self, name: &str) -> Outcome<MetadataResponseTopic> {
         self.topics_without_waiting(&[name.to_owned()])
             .await?
@@ -582,7 +579,6 @@ pub(crate) fn request_topics(names: &[String]) -> Vec<MetadataRequestTopic> {
 }
 
 /// Converts the error code of a topic's metadata.
-#[doc(hidden)]
 pub fn check_topic(topic: &MetadataResponseTopic) -> Outcome {
     let name = topic.name.as_deref().unwrap_or_default();
     if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {

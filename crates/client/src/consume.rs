@@ -16,7 +16,6 @@ use ottla_protocol::records::{
     BatchView, Record, RecordError, TimestampType, WalkLimits, batches, records, upconvert_all,
 };
 
-#[doc(hidden)]
 pub use self::{pipeline::Pipeline, range::RangeReader};
 use crate::aborted::Aborted;
 use crate::admin::offsets::{IsolationLevel, OffsetSpec};
@@ -90,7 +89,6 @@ pub trait Sink {
 
 /// The sizes of fetches, and the handling of an invalid position.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct FetchSettings {
     /// The `fetch.min.bytes`.
     pub bytes_min: i32,
@@ -117,7 +115,6 @@ pub struct Fetcher {
     /// The settings of later fetches.
     pub settings: FetchSettings,
     /// The offsets from which no record is delivered.
-    #[doc(hidden)]
     pub ends: BTreeMap<TopicPartition, i64>,
     isolation: IsolationLevel,
     leaders: BTreeMap<i32, Vec<TopicPartition>>,
@@ -155,7 +152,6 @@ impl Fetcher {
     }
 
     /// Stops fetching the partitions that have reached their end.
-    #[doc(hidden)]
     pub fn remove_ended(&mut self) {
         self.positions
             .retain(|partition, at| self.ends.get(partition).is_none_or(|end| *at < *end));
@@ -187,7 +183,6 @@ impl Fetcher {
 
     /// Like [`Self::poll`], but leaves retries to the caller. It returns a retriable failure after delivering the
     /// records of the other partitions.
-    #[doc(hidden)]
     pub async fn poll_once(
         &mut self,
         cluster: &mut Cluster,
@@ -268,7 +263,6 @@ impl Fetcher {
     }
 
     /// Continues a partition whose position is out of range at `start`.
-    #[doc(hidden)]
     pub fn reset(
         &mut self,
         partition: &TopicPartition,
@@ -318,7 +312,6 @@ impl Fetcher {
 }
 
 /// Looks up where a partition continues after its position was out of range.
-#[doc(hidden)]
 pub async fn reset_offset(
     cluster: &mut Cluster,
     partition: &TopicPartition,

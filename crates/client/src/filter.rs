@@ -60,7 +60,6 @@ enum Operand {
 }
 
 /// The text of a member of a JSON object, without parsing it.
-#[doc(hidden)]
 pub fn json_member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
     json::find(object, &[name.to_owned()])
 }

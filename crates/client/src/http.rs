@@ -27,7 +27,6 @@ pub fn agent(timeout: Duration) -> Agent {
 ///
 /// # Errors
 /// The key store or trust store cannot be loaded.
-#[doc(hidden)]
 pub fn agent_for(urls: &str, tls: Option<&Properties>, timeout: Duration) -> Result<Agent, String> {
     // A redirect would turn a change into a successful GET.
     let builder = builder(timeout).max_redirects(0);

@@ -17,11 +17,9 @@ mod cluster;
 mod connection;
 pub mod consume;
 pub mod failure;
-#[doc(hidden)]
 pub mod filter;
 pub mod http;
 mod https;
-#[doc(hidden)]
 pub mod incompatibility;
 pub mod java;
 pub mod member;
@@ -35,7 +33,6 @@ mod requests;
 mod retry;
 pub mod share;
 pub mod text;
-#[doc(hidden)]
 pub mod text_file;
 pub mod time;
 pub mod transport;
@@ -47,11 +44,8 @@ use ottla_protocol::{ByteString, Uuid};
 use ring::rand;
 
 pub use auth::access::Access;
-#[doc(hidden)]
-pub use cluster::check_topic;
-pub use cluster::{Cluster, Coordinator, Target, topic_names, topic_not_found};
+pub use cluster::{Cluster, Coordinator, Target, check_topic, topic_names, topic_not_found};
 pub use connection::{Address, CLIENT_ID, Connection};
-#[doc(hidden)]
 pub use murmur2::partition_of;
 pub use partition::{TopicPartition, by_topic};
 use retry::{RETRY_PAUSE, is_retriable_at_leader, is_retriable_leader_failure};
@@ -69,7 +63,6 @@ pub(crate) fn random_text() -> Result<String, String> {
 }
 
 /// Returns a random id, such as a member id.
-#[doc(hidden)]
 pub fn random_id() -> failure::Outcome<ByteString> {
     let random = rand::generate(&rand::SystemRandom::new())
         .map_err(|_| failure::failed("failed to get random bytes from the operating system"))?;

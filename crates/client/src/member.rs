@@ -41,7 +41,6 @@ const EMBEDDED_VERSION: i16 = 2;
 
 /// How a consumer takes part in its group.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct MemberSettings {
     /// The `session.timeout.ms` of the classic protocol.
     pub session_timeout: Duration,

@@ -29,12 +29,10 @@ use crate::{Cluster, RETRY_PAUSE, TopicPartition, check_topic, is_retriable};
 /// The default batch size. It is below the broker's default `message.max.bytes` (1,048,588).
 const BATCH_BYTES: usize = 512 << 10;
 /// The Java producer's default `batch.size`.
-#[doc(hidden)]
 pub const JAVA_BATCH_BYTES: usize = 16 << 10;
 /// When the open batches reach this total size, all of them are sent.
 const OPEN_BYTES: usize = 16 << 20;
 /// The [`ProducerSettings::buffer_bytes`] of the tools.
-#[doc(hidden)]
 pub const BUFFER_BYTES: usize = 16 << 20;
 
 /// The producer's settings.
@@ -48,7 +46,6 @@ pub struct ProducerConfig {
 
 /// The producer's settings that have defaults.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct ProducerSettings {
     /// The `batch.size`, before compression; `None` lets the producer choose.
     pub batch_bytes: Option<usize>,
@@ -125,7 +122,6 @@ pub struct Producer {
     /// The number of records skipped after [`ProducerSettings::on_rejected`].
     pub rejected: u64,
     /// The throttle time of the last response.
-    #[doc(hidden)]
     pub throttle_time_ms: i32,
     offsets: Vec<(TopicPartition, Range<i64>)>,
 }
@@ -180,7 +176,6 @@ impl Producer {
     }
 
     /// Like [`Self::append`], but returns the record's partition; `None` if the record is too large.
-    #[doc(hidden)]
     pub async fn enqueue(
         &mut self,
         cluster: &mut Cluster,
@@ -231,7 +226,6 @@ impl Producer {
 
     /// Like [`Self::flush`], but returns the output of `stop` if that ends first and the buffer has room. The next call
     /// continues the requests, so do not block the thread in between.
-    #[doc(hidden)]
     pub async fn flush_until<T>(
         &mut self,
         cluster: &mut Cluster,
@@ -269,7 +263,6 @@ impl Producer {
     }
 
     /// The number of unacknowledged records in each partition that has had a record.
-    #[doc(hidden)]
     pub fn unacknowledged(&self) -> impl Iterator<Item = (&TopicPartition, usize)> {
         self.queues.iter().map(|(partition, queue)| (partition, queue.records()))
     }

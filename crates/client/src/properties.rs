@@ -31,7 +31,6 @@ impl Properties {
     ///
     /// # Errors
     /// librdkafka's format cannot represent the password.
-    #[doc(hidden)]
     pub fn render(settings: &BTreeMap<String, String>) -> Outcome<String> {
         let line = |(key, value): (&String, &String)| {
             let plain = format!("{key}={value}\n");

@@ -74,7 +74,6 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
 }
 
 /// Whether a number resembles a time that is not in milliseconds, such as Unix seconds or `20260131`.
-#[doc(hidden)]
 pub fn is_mistyped_time(number: i64) -> bool {
     match number {
         19_700_101..21_000_000 => {

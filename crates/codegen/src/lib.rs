@@ -4,13 +4,10 @@
 //! struct (no generics, no closures) over the few shared functions of that crate's `codec`, so that 286
 //! messages stay cheap to compile, and one fragment per concern so that each is included where it
 //! belongs.
+#![allow(missing_docs, reason = "the fields mirror the schema syntax")]
 #![allow(clippy::indexing_slicing, reason = "a wrong index stops the build, never a broker")]
 
-#[doc(hidden)]
 pub mod emit;
-#[doc(hidden)]
 pub mod enums;
-#[doc(hidden)]
 pub mod names;
-#[doc(hidden)]
 pub mod schema;

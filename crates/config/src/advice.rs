@@ -23,12 +23,12 @@ pub(crate) fn about(given: &Settings, provided: &Provided) -> Vec<Warning> {
     let unknown = given.keys().filter(|name| !is_known(name) && !plugins.contains(name));
     let unknown = unknown.map(|name| {
         let advice = advice(name).map_or_else(String::new, |advice| format!(". {advice}"));
-        Warning(format!("{name} is not a broker configuration key; ignored{advice}"))
+        Warning::unknown_key(format!("{name} is not a broker configuration key; ignored{advice}"))
     });
     let is_read = |name: &str| is_known(name) || plugins.is_read(name);
     let written = given.iter().filter(|(name, _)| is_read(name) && !provided.contains(name));
     let literal = written.filter(|(name, text)| has_variable(name, text)).map(|(name, _)| {
-        Warning(format!(
+        Warning::new(format!(
             "{name} contains a variable or ~, which is not expanded: only config.providers \
              placeholders are replaced"
         ))
@@ -38,8 +38,9 @@ pub(crate) fn about(given: &Settings, provided: &Provided) -> Vec<Warning> {
         matches!(support, Some(Support::NotYet | Support::Unused))
     };
     let idle: Vec<&str> = given.keys().filter(idle).map(String::as_str).collect();
-    let idle = (!idle.is_empty())
-        .then(|| Warning(format!("settings without effect in this release: {}", idle.join(", "))));
+    let idle = (!idle.is_empty()).then(|| {
+        Warning::new(format!("settings without effect in this release: {}", idle.join(", ")))
+    });
     let general = unknown.chain(literal).chain(idle).chain(overridden_fast_failover(given));
     general.chain(plugins.warnings()).collect()
 }
@@ -51,7 +52,7 @@ fn overridden_fast_failover(given: &Settings) -> Option<Warning> {
         .filter(|text| text.trim().eq_ignore_ascii_case("true"))?;
     let timings = ["broker.session.timeout.ms", "broker.heartbeat.interval.ms"];
     let set = timings.into_iter().find(|name| given.get(*name).is_some())?;
-    Some(Warning(format!(
+    Some(Warning::new(format!(
         "ottla.fast.failover.enable=true has no effect because {set} is set; remove one of them"
     )))
 }
@@ -94,7 +95,7 @@ impl BrokerConfig {
                 return None;
             }
             let brokers = if nodes == 1 { "broker" } else { "brokers" };
-            Some(Warning(format!(
+            Some(Warning::new(format!(
                 "{key} is {factor}, but the cluster has {nodes} {brokers}: {consequence}. Set \
                  {key}={nodes}, or add brokers"
             )))
@@ -219,7 +220,7 @@ mod tests {
         let want = "offsets.topic.replication.factor is 3, but the cluster has 1 broker: consumer groups \
              wait because no coordinator is available. Set offsets.topic.replication.factor=1, or \
              add brokers";
-        assert_eq!(got, [Warning(want.to_owned())]);
+        assert_eq!(got, [Warning::new(want.to_owned())]);
         assert_eq!(config.unreachable_replication(3, |_| false), []);
     }
 }

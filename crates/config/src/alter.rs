@@ -4,15 +4,14 @@
 use std::collections::BTreeSet;
 
 use crate::broker::{BrokerConfig, Settings, parse_dynamic, rejected_dynamic};
-use crate::checks;
 use crate::client_metrics::ClientMetricsConfig;
 use crate::def::{KeyDef, Type, UpdateMode};
 use crate::error::{AlterError, ConfigError, shorten};
 use crate::group::validate_group;
 use crate::keys::{Kind, find_broker};
-use crate::tiering;
 use crate::topic::validate_topic;
 use crate::value::{Value, split_list};
+use crate::{checks, tiering};
 
 /// An operation of `IncrementalAlterConfigs`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -201,7 +200,7 @@ fn apply_to_layer(
     let candidate = overlay.config;
     let provided = current.provided().without_credentials();
     if let Some(problem) = overlay.listener_problem {
-        return Err(AlterError::InvalidRequest(provided.redact(&problem.0)));
+        return Err(AlterError::InvalidRequest(provided.redact(&problem.message)));
     }
     if !candidate.has_listeners_of(current) {
         return Err(AlterError::InvalidRequest(

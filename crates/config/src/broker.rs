@@ -4,21 +4,17 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::advice;
-use crate::checks;
-use crate::classes;
 use crate::def::{Default, KeyDef, UpdateMode};
 use crate::error::{ConfigError, Warning};
 use crate::key::{Key, KeyType};
 use crate::keys::{self, Kind, find_broker};
-use crate::lint;
 use crate::listener::{Listener, SecurityProtocol, Server, Voter, controller, voter};
 use crate::network::{Input, Network};
 use crate::providers::{self, Host};
 use crate::remote_storage::{self, PluginNames};
 use crate::secrets::{self, Provided};
-use crate::topic_limits;
 use crate::value::{Value, trim};
+use crate::{advice, checks, classes, lint, topic_limits};
 
 /// What a node without configuration file runs with: one broker and controller on this machine, as
 /// in the `server.properties` Kafka is packaged with. The data directory is the caller's choice, and the sizes of
@@ -215,14 +211,14 @@ impl BrokerConfig {
         let mut usable = |mut settings: Settings, per_broker: bool| {
             settings.retain(|name, text| {
                 let Some(problem) = rejected_dynamic(name, text, per_broker) else { return true };
-                warnings.push(Warning(format!("ignoring a dynamic setting: {problem}")));
+                warnings.push(Warning::new(format!("ignoring a dynamic setting: {problem}")));
                 rejected.insert(name.clone(), text.clone());
                 false
             });
             settings.retain(|name, text| match dynamic_problem(name, text, per_broker) {
                 None => true,
                 Some((problem, replacement)) => {
-                    warnings.push(Warning(problem));
+                    warnings.push(Warning::new(problem));
                     text.clear();
                     text.push_str(replacement.unwrap_or_default());
                     replacement.is_some()
@@ -234,7 +230,7 @@ impl BrokerConfig {
         let stored = use_cluster.keys().chain(use_broker.keys());
         warnings.extend(stored.clone().filter_map(|name| lint::ignored_override(name)));
         warnings.extend(stored.filter(|name| self.is_plugin_setting(name)).map(|name| {
-            Warning(format!(
+            Warning::new(format!(
                 "the dynamic setting {name} is ignored: the key is read only at startup"
             ))
         }));
@@ -252,7 +248,8 @@ impl BrokerConfig {
         merged.extend(use_broker.clone());
         let mut listener_problem = None;
         let network = network(&merged, &values).unwrap_or_else(|problem| {
-            listener_problem = Some(Warning(format!("the listeners are unchanged: {problem}")));
+            listener_problem =
+                Some(Warning::new(format!("the listeners are unchanged: {problem}")));
             self.network.clone()
         });
         let (file, provided) = (self.file.clone(), self.provided.clone());
@@ -264,7 +261,6 @@ impl BrokerConfig {
     }
 
     /// `leader.replication.throttled.rate` and `follower.replication.throttled.rate`, in bytes per second.
-    #[doc(hidden)]
     pub const fn replication_rates(&self) -> [Option<f64>; 2] {
         self.replication_rates
     }
@@ -309,7 +305,6 @@ impl BrokerConfig {
 
     /// Like [`Self::listener_text`], with what the config providers return now. `None` unless the value in
     /// effect came from a provider.
-    #[doc(hidden)]
     pub fn resolve_again(
         &self,
         listener: &str,
@@ -400,7 +395,6 @@ impl BrokerConfig {
     }
 
     /// The trimmed `delegation.token.secret.key`; `None` if it is unset or empty, which disables tokens.
-    #[doc(hidden)]
     pub fn delegation_token_key(&self) -> Option<&str> {
         self.get(keys::DELEGATION_TOKEN_SECRET_KEY).filter(|key| !key.is_empty())
     }

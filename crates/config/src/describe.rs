@@ -2,10 +2,9 @@
 
 use crate::broker::{BrokerConfig, Settings, Source};
 use crate::def::{KeyDef, Type, UpdateMode};
-use crate::group;
 use crate::keys::{Kind, find_broker};
 use crate::secrets::is_url_with_credentials;
-use crate::topic;
+use crate::{group, topic};
 
 /// The prefix of the cluster-wide settings in which the CLI records what a reassignment must restore.
 pub const REASSIGNMENT_STATE_PREFIX: &str = "ottla.reassignment.state.";
@@ -70,7 +69,6 @@ pub fn created_topic(overrides: &Settings, broker: &BrokerConfig) -> Vec<Entry> 
 
 /// The value that a `CreateTopics` response shows for one of `overrides`. All other entries of [`created_topic`] are
 /// the same for each topic.
-#[doc(hidden)]
 pub fn created_topic_value(
     name: &str,
     overrides: &Settings,

@@ -91,11 +91,28 @@ impl From<ConfigError> for AlterError {
 
 /// Something to tell the operator that does not stop the start.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Warning(pub String);
+pub struct Warning {
+    /// The message for the log.
+    pub message: String,
+    /// Whether a setting is ignored because no release knows its name.
+    pub is_unknown_key: bool,
+}
+
+impl Warning {
+    /// Creates a warning about a known setting.
+    #[must_use]
+    pub const fn new(message: String) -> Self {
+        Self { message, is_unknown_key: false }
+    }
+
+    pub(crate) const fn unknown_key(message: String) -> Self {
+        Self { message, is_unknown_key: true }
+    }
+}
 
 impl std::fmt::Display for Warning {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.message)
     }
 }
 

@@ -259,9 +259,7 @@ pub fn validate_group(overrides: &Settings, broker: &BrokerConfig) -> Result<(),
 }
 
 /// The settings of a streams group that the broker passes on to its members.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct StreamsClientConfig {
     /// `streams.task.offset.interval.ms`.
     pub task_offset_interval_ms: i32,
@@ -289,9 +287,7 @@ const RETRY_BACKOFF: &str = "ottla.share.retry.backoff.ms";
 const RETRY_BACKOFF_MAX: &str = "ottla.share.retry.backoff.max.ms";
 
 /// The settings that delay the records which the members of a share group release.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct ShareRetryConfig {
     /// `ottla.share.retry.backoff.ms`.
     pub initial_ms: i64,
@@ -312,7 +308,6 @@ impl ShareRetryConfig {
 }
 
 /// Whether a share group's overrides have `ottla.share.acquire.mode=record_limit`.
-#[doc(hidden)]
 #[must_use]
 pub fn has_record_limit(overrides: &Settings) -> bool {
     overrides.get("ottla.share.acquire.mode").is_some_and(|mode| mode.trim() == "record_limit")

@@ -28,14 +28,11 @@ mod remote_storage;
 mod safety;
 mod secrets;
 mod static_sasl;
-#[doc(hidden)]
 pub mod text;
 mod tiering;
 mod topic;
-#[doc(hidden)]
 pub mod topic_limits;
 mod value;
-#[doc(hidden)]
 pub mod zookeeper;
 
 pub use alter::{
@@ -45,18 +42,15 @@ pub use alter::{
 pub use broker::{BrokerConfig, PACKAGED, Settings, Source, parse_override};
 pub use client_metrics::{ClientMetricsConfig, Regex, SELECTORS};
 pub use def::{Default, Importance, KeyDef, Support, Type, UpdateMode, Valid};
-#[doc(hidden)]
-pub use describe::created_topic_value;
 pub use describe::{
-    Entry, REASSIGNMENT_STATE_PREFIX, Synonym, created_topic, describe_broker,
+    Entry, REASSIGNMENT_STATE_PREFIX, Synonym, created_topic, created_topic_value, describe_broker,
     describe_broker_defaults, describe_client_metrics, describe_group, describe_topic,
 };
 pub use error::{AlterError, ConfigError, Warning};
 pub use field::{CompressionType, ThrottledReplicas, TimestampType};
-#[doc(hidden)]
-pub use group::has_record_limit;
 pub use group::{
-    GroupConfig, GroupTimes, OffsetReset, ShareRetryConfig, StreamsClientConfig, validate_group,
+    GroupConfig, GroupTimes, OffsetReset, ShareRetryConfig, StreamsClientConfig, has_record_limit,
+    validate_group,
 };
 pub use key::{Key, KeyType};
 pub use keys::Kind;
@@ -76,9 +70,7 @@ pub use tiering::{
 };
 pub use topic::validate_topic;
 pub use value::{Value, duration_ms};
-#[doc(hidden)]
 pub use {field::CleanupPolicy, keys::topic::TopicSettings};
 
 /// The dynamic setting that names the topics in which the schema registry has stored schemas.
-#[doc(hidden)]
 pub const SCHEMA_TOPICS_IN_USE: &str = "ottla.schema.registry.topics.in.use";

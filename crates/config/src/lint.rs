@@ -37,10 +37,10 @@ pub(crate) fn ignored_override(name: &str) -> Option<Warning> {
         || (key.starts_with("sasl.") && !key.starts_with("sasl.mechanism."))
         || PER_LISTENER.contains(&key);
     if !is_per_listener {
-        return Some(Warning(format!("{name} is ignored: {key} cannot be set per listener")));
+        return Some(Warning::new(format!("{name} is ignored: {key} cannot be set per listener")));
     }
     let lower = name.to_ascii_lowercase();
-    (lower != name).then(|| Warning(format!("{name} is ignored: write it as {lower}")))
+    (lower != name).then(|| Warning::new(format!("{name} is ignored: write it as {lower}")))
 }
 
 fn assignors(config: &BrokerConfig) -> impl Iterator<Item = Warning> {
@@ -51,7 +51,7 @@ fn assignors(config: &BrokerConfig) -> impl Iterator<Item = Warning> {
     ];
     built_in.into_iter().filter_map(|(key, names)| {
         config.get(key).iter().find(|entry| !names.contains(&assignor_name(entry)))?;
-        Some(Warning(format!(
+        Some(Warning::new(format!(
             "{} has an entry that is ignored: Java classes cannot be loaded; use {}",
             key.name(),
             names.join(" or ")
@@ -90,5 +90,5 @@ fn values(config: &BrokerConfig) -> impl Iterator<Item = Warning> {
              connections to the controllers use PLAINTEXT",
         ),
     ];
-    rules.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| Warning(text.to_owned()))
+    rules.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| Warning::new(text.to_owned()))
 }

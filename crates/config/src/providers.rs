@@ -29,7 +29,6 @@ pub trait Host {
 }
 
 /// A value after [`expand`]. It has no `Debug`, because it holds secrets.
-#[non_exhaustive]
 pub struct Expanded {
     /// The value with the placeholders of declared providers replaced.
     pub text: String,

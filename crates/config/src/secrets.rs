@@ -131,7 +131,7 @@ pub fn settings_of_file(text: &str) -> Result<(Settings, Option<Warning>), Confi
         lines.push(format!("and {} more", stray.len() - LINES_MAX));
     }
     let warning = (!stray.is_empty()).then(|| {
-        Warning(format!(
+        Warning::new(format!(
             "ignored lines that are not broker settings: {}. If a value continues on the next \
              line, end its line with a backslash",
             lines.join(", ")

@@ -10,7 +10,6 @@ use crate::value::{Value, trim};
 pub const REMOTE_LOG_METADATA_TOPIC: &str = "__remote_log_metadata";
 
 /// The cluster-wide setting with the identity of the object store.
-#[doc(hidden)]
 pub const REMOTE_STORAGE_ID: &str = "ottla.remote.storage.id";
 
 const ENABLE: &str = "remote.storage.enable";
@@ -38,7 +37,6 @@ pub struct Tiering {
 
 /// The state of a topic that was created from remote storage. In either state, the topic accepts no records,
 /// copies no segments and has no retention.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestoreState {
     /// This cluster has taken ownership, but the restore has not finished.

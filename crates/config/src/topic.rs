@@ -28,14 +28,14 @@ impl TopicSettings {
         let mut warnings = Vec::new();
         for (name, text) in overrides {
             let Some(row) = Kind::Topic.find(name) else {
-                warnings.push(Warning(format!("{name} is not a topic configuration key")));
+                warnings.push(Warning::new(format!("{name} is not a topic configuration key")));
                 continue;
             };
             let (value, problem) = row.parse_stored(text);
             if let Some(value) = value {
                 config.set(row, &value);
             }
-            let warning = |problem| Warning(unreadable("a topic setting", row, &problem));
+            let warning = |problem| Warning::new(unreadable("a topic setting", row, &problem));
             warnings.extend(problem.map(warning));
         }
         // Compaction would end tiering, and with it access to the remote segments.
@@ -44,7 +44,7 @@ impl TopicSettings {
             && !overrides.contains_key("cleanup.policy")
         {
             config.cleanup_policy.compact = false;
-            warnings.push(Warning(
+            warnings.push(Warning::new(
                 "compact in the broker's log.cleanup.policy is ignored because the topic has \
                  remote.storage.enable=true; set the topic's cleanup.policy"
                     .to_owned(),
@@ -215,7 +215,9 @@ mod tests {
         let with = |name: &str| {
             let overrides = settings(&[(name, "\u{fffd}")]);
             let (config, warnings) = defaults.with(&overrides);
-            let [Warning(said)] = &warnings[..] else { panic!("{name}: {warnings:?}") };
+            let [Warning { message: said, .. }] = &warnings[..] else {
+                panic!("{name}: {warnings:?}")
+            };
             assert!(said.contains("causes no deletion"), "{said}");
             // DescribeConfigs reports the value that applies.
             let row = Kind::Topic.find(name).unwrap();

@@ -25,7 +25,7 @@ pub(crate) fn per_broker_problem(name: &str) -> Option<String> {
 pub(crate) fn warnings(config: &BrokerConfig) -> impl Iterator<Item = Warning> {
     let ignored = KEYS.into_iter().filter(move |key| !config.is_controller() && config.is_set(key));
     ignored.map(|key| {
-        Warning(format!(
+        Warning::new(format!(
             "{key} has no effect in the file of a node that is not a controller: set it on every \
              controller, or with `ottla config set broker default`"
         ))
@@ -59,7 +59,7 @@ mod tests {
         let (config, _) = BrokerConfig::load(None, &[]).unwrap();
         let (config, warnings) = config.with_dynamic(Settings::new(), stored);
         assert!(!config.is_set(PARTITIONS_MAX));
-        assert!(warnings[0].0.contains("cannot be set per broker"), "{warnings:?}");
+        assert!(warnings[0].message.contains("cannot be set per broker"), "{warnings:?}");
         let delete = Change { name: PARTITIONS_MAX, operation: Operation::Delete, value: None };
         let delta = apply_broker(BrokerLayer::OneBroker, &[delete], &config).unwrap();
         assert_eq!(delta, [(PARTITIONS_MAX.to_owned(), None)]);
@@ -69,7 +69,7 @@ mod tests {
     fn a_limit_in_the_file_of_a_broker_is_reported() {
         let is_reported = |file| {
             let (_, warnings) = BrokerConfig::load(file, &[(PARTITIONS_MAX, "3")]).unwrap();
-            warnings.iter().any(|warning| warning.0.starts_with(PARTITIONS_MAX))
+            warnings.iter().any(|warning| warning.message.starts_with(PARTITIONS_MAX))
         };
         let broker = "process.roles=broker\nnode.id=2\ncontroller.listener.names=C\n\
                       controller.quorum.voters=1@h:2\nlisteners=PLAINTEXT://h:1";

@@ -56,7 +56,7 @@ pub fn check_new_cluster(replicated: &[String], remedy: &str) -> Result<(), Conf
 /// The warning for every start without a quorum. `remedy` says how to configure one.
 #[must_use]
 pub fn warning(remedy: &str) -> Warning {
-    Warning(format!(
+    Warning::new(format!(
         "Ottla does not use ZooKeeper and no controller quorum is configured, so this node is a \
          single-node cluster and shares no data with other brokers. To run several brokers as one \
          cluster, start with empty log directories and {remedy}"

@@ -27,7 +27,6 @@ pub struct Page<T> {
 /// `GET overview`. It covers only the topics and groups that the caller may describe.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ClusterOverview {
     pub cluster: String,
     /// The node that responds.
@@ -64,7 +63,6 @@ pub struct ClusterOverview {
 /// A health issue of the cluster or of one node.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct HealthFinding {
     /// Whether the issue makes client requests fail.
     #[serde(rename = "grave")]

@@ -141,9 +141,15 @@ impl PeerConnection {
         let mut sized = BytesMut::with_capacity(frame.len() + 4);
         sized.put_u32(u32::try_from(frame.len()).unwrap_or(u32::MAX));
         sized.extend_from_slice(&frame);
-        broker.send_to_node(node, sized.freeze(), PEER_TIMEOUT, |response| {
-            let _ = sender.send(response);
-        });
+        broker.send_to_node(
+            ottla_broker::TrafficClass::NodeQuery,
+            node,
+            sized.freeze(),
+            PEER_TIMEOUT,
+            |response| {
+                let _ = sender.send(response);
+            },
+        );
         response.await.unwrap_or_else(no_response).map_err(unreachable)
     }
 }

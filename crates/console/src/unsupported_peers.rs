@@ -57,9 +57,13 @@ pub(crate) fn ping(
 ) -> impl Future<Output = Result<(), CallError>> + use<> {
     let (sender, response) = oneshot::channel();
     match encode_request(0, 0, None, &ApiVersionsRequest::default()) {
-        Ok(request) => broker.send_to_node(node, request.bytes, LIVENESS_TIMEOUT, |result| {
-            drop(sender.send(result))
-        }),
+        Ok(request) => broker.send_to_node(
+            ottla_broker::TrafficClass::NodeQuery,
+            node,
+            request.bytes,
+            LIVENESS_TIMEOUT,
+            |result| drop(sender.send(result)),
+        ),
         Err(error) => drop(sender.send(Err(CallError::NoAnswer(error.to_string())))),
     }
     async { response.await.unwrap_or_else(shutting_down).map(drop) }

@@ -65,7 +65,6 @@ pub use transaction::{
     TransactionFilter, TransactionState,
 };
 
-#[doc(hidden)]
 pub use crate::{
     command::{GroupCoordinatorAction, GroupOperation, GroupResponse, SharePartitionsUpdate},
     config::{

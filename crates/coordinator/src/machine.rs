@@ -69,7 +69,6 @@ pub trait Machine: Debug + Send + Sized {
 
     /// Does the part of an expensive command that changes no state, as long as `has_time` allows, and stores the
     /// progress in `command`. Returns whether that part is complete. [`Machine::handle`] does whatever remains.
-    #[doc(hidden)]
     fn prepare(
         &self,
         _command: &mut Self::Command,

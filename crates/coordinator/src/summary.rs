@@ -38,7 +38,6 @@ pub struct CommittedAt {
 }
 
 /// A committed offset whose record is below the high watermark.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicatedOffset {
     /// The id of the topic at the time of the commit.

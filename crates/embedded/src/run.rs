@@ -159,7 +159,7 @@ fn start(
 ) -> Result<Node, StartError> {
     let begun = Instant::now();
     loop {
-        match Node::start_embedded_as(Some(fixture), loaded, runtime, fail_stop) {
+        match Node::start_embedded(Some(fixture), loaded, runtime, fail_stop) {
             Err(StartError::Listen { error, .. })
                 if error.kind() == ErrorKind::AddrInUse && begun.elapsed() < BIND_TIMEOUT =>
             {

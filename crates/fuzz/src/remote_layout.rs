@@ -35,7 +35,7 @@ pub fn remote_layout(data: &[u8]) {
     check_manifest(data);
     check_manifest(&compressed_manifest(data));
     if let Some(custom) = CustomMetadata::decode(data) {
-        let encoded = custom.encode().unwrap_or_default();
+        let encoded = custom.encode(Default::default()).unwrap_or_default();
         assert_eq!(CustomMetadata::decode(&encoded), Some(custom));
     }
 }

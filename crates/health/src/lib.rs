@@ -11,11 +11,9 @@ mod grouping;
 mod partition;
 mod quorum;
 mod report;
-#[doc(hidden)]
 pub mod restart;
 mod state;
 mod stop_impact;
-#[doc(hidden)]
 pub mod version;
 
 pub use assess::{assess, describe_replicas};

@@ -106,7 +106,6 @@ impl Reason {
 
 impl Partition {
     /// Whether the partition lacks only replicas that a reassignment is adding.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_only_moving(&self) -> bool {
         self.state() == Some(PartitionState::UnderReplicated)

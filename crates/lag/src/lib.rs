@@ -64,9 +64,7 @@ pub struct PartitionLag {
 }
 
 /// The result of one measurement. Both lists are sorted by group id.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Lags {
     /// All groups, with their committed offsets or start offsets.
     pub groups: Arc<Vec<GroupLag>>,
@@ -90,15 +88,9 @@ struct Cached {
 
 impl LagCache {
     /// Returns the groups, sorted by id. Concurrent callers share the requests to other nodes.
+    /// The result also has the assigned partitions without a committed offset.
     #[must_use]
-    pub fn measure(&self, broker: &Broker, detail: Detail) -> Arc<Vec<GroupLag>> {
-        self.measure_all(broker, detail).groups
-    }
-
-    /// Like [`Self::measure`], with the assigned partitions that have no committed offset.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn measure_all(&self, broker: &Broker, detail: Detail) -> Lags {
+    pub fn measure(&self, broker: &Broker, detail: Detail) -> Lags {
         let mut cached = if detail == Detail::Time { &self.time } else { &self.records }.lock();
         if let Some(fresh) = cached.as_ref().filter(|old| broker.env().monotonic() < old.expires) {
             return fresh.lags.clone();

@@ -8,11 +8,7 @@ mod deny;
 mod fair_semaphore;
 mod login;
 
-#[doc(hidden)]
 pub use connection::{LocalConnection, completion};
-#[doc(hidden)]
 pub use deny::is_denied;
-#[doc(hidden)]
 pub use fair_semaphore::{FairPermit, FairSemaphore};
-#[doc(hidden)]
 pub use login::{Password, log_in, requires_authentication, requires_certificate, secret};

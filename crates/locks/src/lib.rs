@@ -7,22 +7,10 @@
 
 mod monitor;
 #[cfg(feature = "scheduled")]
-#[doc(hidden)]
 pub mod scheduled;
 
-#[doc(hidden)]
 pub use monitor::Monitor;
 #[cfg(not(feature = "scheduled"))]
-#[doc(hidden)]
 pub use parking_lot::{Mutex, MutexGuard, RwLock};
 #[cfg(feature = "scheduled")]
-#[doc(hidden)]
-pub use scheduled::{Mutex, MutexGuard, RwLock, lock_plain};
-
-/// Locks a mutex whose type a released interface names.
-#[cfg(not(feature = "scheduled"))]
-#[doc(hidden)]
-#[track_caller]
-pub fn lock_plain<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
+pub use scheduled::{Mutex, MutexGuard, RwLock};

@@ -1,7 +1,6 @@
 //! Locks that leave their waits to the current thread's [`Scheduler`], or to `parking_lot` if it has none.
 
 use std::cell::Cell;
-use std::ops::{Deref, DerefMut};
 use std::time::{Duration, Instant};
 
 use parking_lot::lock_api::{self, GuardNoSend, RawMutex, RawMutexTimed, RawRwLock};
@@ -30,9 +29,6 @@ pub struct LockId(usize);
 /// A raw lock of `parking_lot`.
 pub struct Scheduled<R>(R);
 
-/// The guard of [`lock_plain`].
-struct PlainGuard<'a, T>(parking_lot::MutexGuard<'a, T>);
-
 thread_local! {
     static SCHEDULER: Cell<Option<&'static dyn Scheduler>> = const { Cell::new(None) };
 }
@@ -42,14 +38,6 @@ pub fn set_scheduler(scheduler: Option<&'static dyn Scheduler>) {
     SCHEDULER.set(scheduler);
 }
 
-/// Locks a mutex whose type a released interface names, and leaves the wait to the scheduler.
-pub fn lock_plain<T>(mutex: &parking_lot::Mutex<T>) -> impl DerefMut<Target = T> {
-    if let Some(scheduler) = scheduler() {
-        scheduler.acquire(LockId::of(mutex), None, &|| !mutex.is_locked());
-    }
-    PlainGuard(mutex.lock())
-}
-
 pub(crate) fn scheduler() -> Option<&'static dyn Scheduler> {
     SCHEDULER.get()
 }
@@ -57,27 +45,6 @@ pub(crate) fn scheduler() -> Option<&'static dyn Scheduler> {
 pub(crate) fn release<T>(lock: &T) {
     if let Some(scheduler) = scheduler() {
         scheduler.release(LockId::of(lock));
-    }
-}
-
-impl<T> Deref for PlainGuard<'_, T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.0
-    }
-}
-
-impl<T> DerefMut for PlainGuard<'_, T> {
-    fn deref_mut(&mut self) -> &mut T {
-        &mut self.0
-    }
-}
-
-impl<T> Drop for PlainGuard<'_, T> {
-    fn drop(&mut self) {
-        // No task runs between this call and the unlocking.
-        release(parking_lot::MutexGuard::mutex(&self.0));
     }
 }
 

@@ -84,7 +84,6 @@ pub enum ReadError {
 /// # Errors
 ///
 /// Fails if a record cannot be encoded in its schema version.
-#[doc(hidden)]
 pub fn write_batches(
     records: &[VersionedRecord],
     place: BatchPlace,
@@ -127,7 +126,6 @@ fn finish(builder: BatchBuilder) -> Result<EncodedBatch, BatchError> {
 /// # Errors
 ///
 /// Fails if this release cannot decode the batch or a record. Replay must stop at that batch.
-#[doc(hidden)]
 pub fn read_batch(batch: &BatchView<'_>) -> Result<(Provenance, Vec<MetadataRecord>), ReadError> {
     let header = batch.header();
     let at = Provenance {

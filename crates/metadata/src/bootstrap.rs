@@ -19,7 +19,6 @@ const TRANSACTION: &str = "Bootstrap records";
 /// metadata.version comes first, and the other features follow in name order. Features at level 0
 /// are omitted. kraft.version is also omitted, because a control record stores it.
 #[must_use]
-#[doc(hidden)]
 pub fn feature_records(levels: &[(&str, i16)]) -> Vec<VersionedRecord> {
     let level_of = |feature: &Feature| {
         let given = levels.iter().find(|(name, _)| *name == feature.name);
@@ -43,7 +42,6 @@ pub fn feature_records(levels: &[(&str, i16)]) -> Vec<VersionedRecord> {
 /// If ELR is enabled, an extra record makes the static `min_insync_replicas` the cluster-wide
 /// default, so that all nodes use the same value.
 #[must_use]
-#[doc(hidden)]
 pub fn initial_records(
     bootstrap: &[VersionedRecord],
     min_insync_replicas: i32,
@@ -73,7 +71,6 @@ pub fn initial_records(
 
 /// Builds the record that aborts the open metadata transaction.
 #[must_use]
-#[doc(hidden)]
 pub fn abort_transaction(reason: &str) -> VersionedRecord {
     VersionedRecord::v0(m::AbortTransactionRecord {
         reason: Some(text(reason)),

@@ -126,7 +126,6 @@ pub struct Controller {
 impl Controller {
     /// Creates a standby controller. `image` comes from the latest snapshot, or is empty.
     #[must_use]
-    #[doc(hidden)]
     pub fn new(config: ControllerConfig, image: Image) -> Self {
         let loader = Loader::new(image);
         Self {
@@ -148,7 +147,6 @@ impl Controller {
     }
 
     /// Replaces all state with the image of a snapshot, and makes this controller a standby.
-    #[doc(hidden)]
     pub fn load_snapshot(&mut self, image: Image) {
         *self = Self::new(self.config.clone(), image);
     }
@@ -173,7 +171,6 @@ impl Controller {
     ///
     /// [`ControllerError::NotActive`] on a standby controller. All other errors are in the
     /// response.
-    #[doc(hidden)]
     pub fn execute(
         &mut self,
         command: impl Into<ControllerCommand>,
@@ -224,7 +221,6 @@ impl Controller {
     ///
     /// Fails if a record is inconsistent with the image. No record is then applied, and the node
     /// must stop.
-    #[doc(hidden)]
     pub fn replay_batch<'a>(
         &mut self,
         at: Provenance,
@@ -279,7 +275,6 @@ impl Controller {
     ///
     /// # Errors
     /// A guard objects, and the broker keeps its session.
-    #[doc(hidden)]
     pub fn end_refused_session(
         &mut self,
         id: BrokerId,
@@ -318,7 +313,6 @@ impl Controller {
     }
 
     /// Like [`Controller::extend_sessions`], for the brokers whose last heartbeat waits for a commit.
-    #[doc(hidden)]
     pub fn extend_waiting_sessions(&mut self, by: Duration, now: Now) {
         self.heartbeats.extend(by, Some(self.image().provenance().offset), now.monotonic);
     }
@@ -393,7 +387,6 @@ impl Controller {
 
     /// The internal commands that are due now. Pass each to [`Controller::execute`].
     #[must_use]
-    #[doc(hidden)]
     pub fn due_commands(&self, now: Now) -> Vec<ControllerCommand> {
         let mut due = Vec::new();
         if self.active && (now.monotonic >= self.next_stale() || self.detector.verdict().is_some())
@@ -420,7 +413,6 @@ impl Controller {
 
     /// Runs the periodic checks for partitions that need a preferred or unclean leader election.
     /// Returns ElectLeaders commands, which the caller passes to [`Controller::execute`].
-    #[doc(hidden)]
     pub fn due_elections(&mut self, now: Now) -> Vec<ControllerCommand> {
         let (image, now) = (self.speculative.working(), now.monotonic);
         let due = self.checks.iter_mut().filter(|check| now >= check.due);
@@ -440,7 +432,6 @@ impl Controller {
     ///
     /// The caller appends the returned records as described for [`Controller::execute`]. If
     /// [`HealingResult::planning`] is set, the caller runs it on another thread.
-    #[doc(hidden)]
     pub fn step_healing(&mut self, now: Now, mode: PlanningMode) -> Option<HealingResult> {
         let now = now.monotonic;
         let is_due = now >= self.next_healing_step();

@@ -13,7 +13,6 @@ use ottla_protocol::messages::BrokerRegistrationRequest;
 use ottla_protocol::private_tags::DAMAGED_REPLICAS;
 
 /// The exceptions to a registration under which the broker was never unfenced.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DamagedReplicas {
     /// The broker epoch of that registration.

@@ -48,7 +48,6 @@ pub const SUPPORTED_FEATURES: &[Feature] = &[
 
 /// The feature that a controller lists in its registration if it enforces the topic limits. Like the mirror's, it
 /// is never finalized, and ApiVersions omits it.
-#[doc(hidden)]
 pub const TOPIC_LIMITS: Feature = feature("ottla.topic.limits.version", 0, 1);
 
 /// The feature with this name.

@@ -30,7 +30,6 @@ mod image;
 mod loader;
 mod log_report;
 mod metadata_end;
-#[doc(hidden)]
 pub mod mirror;
 pub mod names;
 mod periodic;
@@ -56,34 +55,26 @@ pub use commands::fence_duplicates;
 pub use configs::effective_broker;
 pub use controller::{Controller, ControllerConfig};
 pub use damaged_replicas::DamagedReplicas;
-#[doc(hidden)]
 pub use disk_report::{DiskCondition, DiskReport};
-#[doc(hidden)]
 pub use early_fencing::Veto;
-#[doc(hidden)]
 pub use election::min_isr;
 pub use healing::PlanningTask;
 pub use image::{
     BrokerRegistration, ConfigMap, ConfigResource, ControllerRegistration, DelegationToken, Image,
     LeaderRecovery, Listener, PartitionImage, ProducerIdBlock, Provenance, QuotaEntity,
-    ReplayError, ScramCredential, Tenure, TopicImage, VersionRange,
+    ReplayError, Revision, ScramCredential, Tenure, TopicImage, TopicNames, VersionRange,
 };
-#[doc(hidden)]
-pub use image::{Revision, TopicNames};
 pub use loader::Loader;
 pub use log_report::LogReport;
 pub use metadata_end::MetadataEnd;
 pub use random::{Random, SplitMix64};
-#[doc(hidden)]
 pub use recovery_history::{PastRecovery, RecoveryHistory};
 pub use remote_tombstones::RemoteTombstone;
 pub use restored_topic::RestoredTopic;
 pub use storage_report::StorageReport;
-#[doc(hidden)]
 pub use synced_topics::SyncedTopics;
 pub use tokens::token_hmac;
 pub use unreadable_replicas::{Demand, UnreadableReplicas};
-#[doc(hidden)]
 pub use {
     command::{ControllerCommand, ControllerResponse, ControllerResult, EncodedCommand},
     commands::scram_record,

@@ -29,7 +29,6 @@ impl Loader {
     ///
     /// Fails if a record is inconsistent with the image. The batch is then partly applied, so the
     /// caller must discard this loader.
-    #[doc(hidden)]
     pub fn replay_batch<'a>(
         &mut self,
         at: Provenance,

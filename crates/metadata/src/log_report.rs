@@ -33,7 +33,6 @@ pub struct LogReport {
 
 impl LogReport {
     /// The `last_epoch` of a log that has lost all its records.
-    #[doc(hidden)]
     pub const EMPTIED: LeaderEpoch = LeaderEpoch(-2);
 
     /// The maximum number of replicas whose log end positions one heartbeat carries. The controller

@@ -12,7 +12,6 @@ use ottla_protocol::private_tags::METADATA_END;
 use crate::image::BrokerRegistration;
 
 /// The end offset of the committed metadata that a registering broker has.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct MetadataEnd(pub Offset);
 

@@ -20,7 +20,6 @@ const ENABLE: &str = "remote.storage.enable";
 const TOMBSTONES_MAX: usize = 750;
 
 /// The latest committed change that released a topic's remote segments.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RemoteTombstone {
     /// The topic was deleted.

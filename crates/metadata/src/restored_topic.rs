@@ -10,7 +10,6 @@ use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::private_tags::RESTORED_TOPIC;
 
 /// The values that a new topic continues from.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RestoredTopic {
     /// The topic's id.

@@ -14,7 +14,6 @@ use crate::record::VersionedRecord;
 /// # Errors
 ///
 /// Stops at the first error of `sink`, and returns it.
-#[doc(hidden)]
 pub fn for_each_record<E>(
     image: &Image,
     mut sink: impl FnMut(VersionedRecord) -> Result<(), E>,
@@ -28,7 +27,6 @@ pub fn for_each_record<E>(
 
 /// Collects the records of [`for_each_record`] in a list, for small images and tests.
 #[must_use]
-#[doc(hidden)]
 pub fn to_records(image: &Image) -> Vec<VersionedRecord> {
     let mut records = Vec::new();
     let all: Result<(), std::convert::Infallible> = for_each_record(image, |record| {
@@ -45,7 +43,6 @@ pub fn to_records(image: &Image) -> Vec<VersionedRecord> {
 /// # Errors
 ///
 /// Fails if a record is inconsistent with the preceding records.
-#[doc(hidden)]
 pub fn from_records<'a>(
     at: Provenance,
     records: impl IntoIterator<Item = &'a MetadataRecord>,

@@ -18,25 +18,18 @@ mod inventory;
 mod layout;
 mod members;
 mod offsets;
-#[doc(hidden)]
 pub mod promote;
-#[doc(hidden)]
 pub mod run;
 mod scope;
 mod selection;
-#[doc(hidden)]
 pub mod status;
 mod store;
 mod topics;
-#[doc(hidden)]
 pub mod verify;
 mod visibility;
-#[doc(hidden)]
 pub mod wait;
 
-#[doc(hidden)]
 pub use coverage::{Coverage, MissingTopic};
-#[doc(hidden)]
 pub use selection::{Selection, TopicSelection};
 
 /// Groups the consecutive entries of each topic, as requests list them.

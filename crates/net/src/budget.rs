@@ -1,7 +1,6 @@
 //! A bound on the memory of received frames (`queued.max.request.bytes`).
 
 use std::collections::BTreeMap;
-use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -21,16 +20,13 @@ pub struct MemoryBudget {
     free: Arc<Semaphore>,
     overdraft: Arc<Semaphore>,
     /// The bytes that the frames of each slow disk may still take from `free`.
-    /// The released type is unwind safe, and a panic cannot leave this map inconsistent.
-    slow_disks: Arc<AssertUnwindSafe<SlowDisks>>,
+    slow_disks: Arc<Mutex<BTreeMap<usize, Arc<Semaphore>>>>,
     total: usize,
     /// Frames up to this size take no share.
     pub(crate) exempt_bytes: usize,
     /// A frame's first share; each further one doubles what it has.
     pub(crate) first_share: usize,
 }
-
-type SlowDisks = Mutex<BTreeMap<usize, Arc<Semaphore>>>;
 
 /// The default first share. It covers a read buffer.
 pub(crate) const FIRST_SHARE: usize = 128 << 10;

@@ -183,7 +183,6 @@ impl Client {
     }
 
     /// The address that the connection leads to; `None` if it is closed.
-    #[doc(hidden)]
     #[must_use]
     pub fn peer_address(&self) -> Option<SocketAddr> {
         self.socket().peer_addr().ok()
@@ -191,7 +190,6 @@ impl Client {
 
     /// Whether the peer has closed the connection. Call it only while no response is expected: any input then counts
     /// as the end, because TLS announces that with a record.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_closed(&self) -> bool {
         let peeked =

@@ -47,7 +47,6 @@ pub trait FileSource: Send + Sync + 'static {
     }
 
     /// Whether a source without a descriptor would wait for the disk to read the range.
-    #[doc(hidden)]
     fn would_block(&self, _position: u64, _len: u64) -> bool {
         false
     }
@@ -86,7 +85,6 @@ pub trait Connection: Send + 'static {
 
     /// If the frame that begins with `head` will wait for a slow disk, returns a number for that disk. The frames of one
     /// number may hold only a part of the `MemoryBudget`. This is called only for frames that the budget counts.
-    #[doc(hidden)]
     fn slow_disk(&self, _head: &[u8]) -> Option<usize> {
         None
     }
@@ -149,7 +147,6 @@ pub trait Acceptor: Send + Sync + 'static {
     fn handshake_failed(&self, _peer: SocketAddr, _why: &str) {}
 
     /// A client did not complete its TLS handshake in time.
-    #[doc(hidden)]
     fn handshake_timed_out(&self, _peer: SocketAddr, _why: &str) {}
 
     /// `max.connections` is reached: nothing is accepted until a connection is closed.

@@ -63,7 +63,6 @@ pub use metrics::{NetCounters, NetMetrics};
 pub use outbox::OUTBOX_BYTES;
 pub use rates::ConnectionRate;
 pub use server::NetServer;
-#[doc(hidden)]
 pub use stalls::StallMonitor;
 pub use tls::{HANDSHAKE_MAX, ListenerTls};
 pub use wake::Waker;

@@ -47,7 +47,6 @@ thread_local! {
 }
 
 /// Watches the network threads of one runtime.
-#[doc(hidden)]
 pub struct StallMonitor {
     /// The number of workers, without the spare one.
     threads: usize,

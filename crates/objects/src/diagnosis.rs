@@ -2,7 +2,6 @@
 
 /// The findings of `ottla doctor` about a store. Each entry includes its remedy.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Diagnosis {
     /// The errors that prevent tiered storage from working.
     pub failures: Vec<String>,

@@ -23,16 +23,13 @@ mod update;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use ottla_config::{Backend, BrokerConfig, RemoteStorageConfig};
+use ottla_config::{Backend, RemoteStorageConfig};
 use ottla_tiered::{ObjectStore, StoreError};
 
 use crate::cloud::Environment;
-#[doc(hidden)]
 pub use crate::diagnosis::Diagnosis;
-#[doc(hidden)]
 pub use crate::listing::ListedObject;
 use crate::store::Store;
-#[doc(hidden)]
 pub use crate::update::Conditions;
 
 /// The settings or credentials of an object store cannot be used.
@@ -47,30 +44,13 @@ pub struct OpenError {
 pub struct StoreHandle(Arc<Store>);
 
 impl StoreHandle {
-    /// Opens the configured store, as [`open`] does.
+    /// Opens the configured store without sending a request. Creates the directory if it is the default one.
     ///
     /// # Errors
     /// A setting or a credentials file is invalid, or threads cannot be started.
     pub fn open(config: &RemoteStorageConfig) -> Result<Self, OpenError> {
-        Self::open_in(config, &Environment::of_process())
-    }
-
-    /// Like [`Self::open`], but also applies the settings that `config` cannot hold: the AWS provider class, and
-    /// checksums that are explicitly off.
-    ///
-    /// # Errors
-    /// As for [`Self::open`].
-    #[doc(hidden)]
-    pub fn open_for(
-        config: &RemoteStorageConfig,
-        broker: &BrokerConfig,
-    ) -> Result<Self, OpenError> {
-        Self::open_in(config, &Environment::of_process().with_settings(broker))
-    }
-
-    fn open_in(config: &RemoteStorageConfig, environment: &Environment) -> Result<Self, OpenError> {
         let error = |cause| OpenError { location: config.backend.to_string(), cause };
-        let store = Store::new(config, environment).map_err(error)?;
+        let store = Store::new(config, &Environment::of_process()).map_err(error)?;
         if let Backend::Directory(root) = &config.backend
             && config.is_default_directory
         {
@@ -92,7 +72,6 @@ impl StoreHandle {
     ///
     /// # Errors
     /// The bucket is missing, or a page cannot be read. The objects visited until then are not all.
-    #[doc(hidden)]
     pub fn list(
         &self,
         prefix: &str,
@@ -106,7 +85,6 @@ impl StoreHandle {
     ///
     /// # Errors
     /// A read or a write fails for another reason than its condition.
-    #[doc(hidden)]
     pub fn try_conditions(&self, key: &str) -> Result<Conditions, StoreError> {
         self.0.try_conditions(key)
     }
@@ -119,7 +97,6 @@ impl StoreHandle {
     ///
     /// # Errors
     /// A read or a write fails, or other writers always win. The change may still have taken effect.
-    #[doc(hidden)]
     pub fn update(&self, key: &str, change: &mut update::Change<'_>) -> Result<(), StoreError> {
         self.0.update(key, change)
     }
@@ -131,29 +108,16 @@ impl StoreHandle {
     }
 }
 
-/// Opens the configured store without sending a request. Creates the directory if it is the default one.
-///
-/// # Errors
-/// A setting or a credentials file is invalid, or threads cannot be started.
-pub fn open(config: &RemoteStorageConfig) -> Result<Arc<dyn ObjectStore>, OpenError> {
-    StoreHandle::open(config).map(|handle| handle.store())
-}
-
 /// Tries the operations that brokers need, with a small object that it deletes. This blocks for up to `timeout`
 /// per request.
-#[doc(hidden)]
 #[must_use]
-pub fn diagnose(
-    config: &RemoteStorageConfig,
-    broker: &BrokerConfig,
-    timeout: Duration,
-) -> Diagnosis {
+pub fn diagnose(config: &RemoteStorageConfig, timeout: Duration) -> Diagnosis {
     let config = RemoteStorageConfig {
         is_default_directory: false,
         operation_timeout: timeout.min(config.operation_timeout),
         ..config.clone()
     };
-    match StoreHandle::open_for(&config, broker) {
+    match StoreHandle::open(&config) {
         Ok(handle) => handle.0.diagnose(&config),
         Err(error) => Diagnosis::failed(error.to_string()),
     }
@@ -170,7 +134,7 @@ pub fn check_blocking(config: &RemoteStorageConfig, timeout: Duration) -> Result
     {
         return Ok(());
     }
-    let store = open(config).map_err(|error| error.to_string())?;
+    let store = StoreHandle::open(config).map_err(|error| error.to_string())?.store();
     let (sender, receiver) = mpsc::channel();
     store.check(Box::new(move |result| drop(sender.send(result))));
     match receiver.recv_timeout(timeout) {

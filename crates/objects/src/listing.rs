@@ -1,7 +1,6 @@
 //! The results of a listing.
 
 /// An object in a listing.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedObject {
     /// The whole key, including the prefix.

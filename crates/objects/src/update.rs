@@ -39,7 +39,6 @@ pub(crate) enum Replaced {
 
 /// What a store does with a write that requires an object to be unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Conditions {
     /// It writes exactly if the condition holds.
     Enforced,

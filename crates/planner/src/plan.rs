@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 /// The state that a plan leads to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Goal {
     /// These brokers, running or not, hold no replicas.
     Drain(BTreeSet<i32>),
@@ -70,7 +69,6 @@ pub struct Blocked {
 
 /// Why a partition cannot reach the goal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-#[non_exhaustive]
 pub enum Obstacle {
     /// No running replica is in sync, so there is nothing to copy from.
     #[error("it has no leader to copy from")]

@@ -22,11 +22,9 @@ pub use lock::FileLock;
 #[cfg(any(feature = "portable", not(target_os = "linux")))]
 pub use portable::*;
 pub use posix::{
-    SIGXFSZ, block_signal, block_sigpipe, is_signal_ignored, is_unsupported, open_files_limit,
-    page_size, user_id,
+    SIGXFSZ, block_signal, block_sigpipe, data_end, is_signal_ignored, is_unsupported,
+    open_files_limit, page_size, thread_cpu_time, user_id,
 };
-#[doc(hidden)]
-pub use posix::{data_end, thread_cpu_time};
 pub use rustix::io::Errno;
 pub use rustix::process::Signal;
 pub use types::{IoCounters, Memory, ProcessUsage, ReservedPort, SocketBuffer, Space};

@@ -21,7 +21,6 @@ pub fn is_unsupported(error: Errno) -> bool {
 }
 
 /// The CPU time that the calling thread has used.
-#[doc(hidden)]
 #[must_use]
 pub fn thread_cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
@@ -31,7 +30,6 @@ pub fn thread_cpu_time() -> Duration {
 ///
 /// # Errors
 /// The file system does not report holes, or an I/O error occurs.
-#[doc(hidden)]
 pub fn data_end(file: &File) -> Result<u64, Errno> {
     let mut end = 0;
     loop {

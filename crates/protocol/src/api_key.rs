@@ -20,7 +20,6 @@ struct ApiRow {
 
 impl ApiKey {
     /// The number of variants, each of which is below it when cast to `usize`.
-    #[doc(hidden)]
     pub const COUNT: usize = ROWS.len();
 
     /// Every API, removed ones included, by ascending key.

@@ -12,7 +12,6 @@ const HEADER_TAGS_MAX: usize = 1000;
 
 /// A request whose header is read and whose body is not.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct RequestFrame {
     /// The API.
     pub key: ApiKey,

@@ -9,9 +9,7 @@
 //! - [`ApiKey`] and [`ErrorCode`]: the numbers of APIs and errors.
 
 mod api_key;
-#[doc(hidden)]
 pub mod append_condition;
-#[doc(hidden)]
 pub mod backoff;
 pub mod codec;
 mod error_code;
@@ -19,9 +17,7 @@ pub mod frame;
 pub mod ids;
 pub mod log_record;
 pub mod messages;
-#[doc(hidden)]
 pub mod mirror;
-#[doc(hidden)]
 pub mod private_tags;
 pub mod records;
 mod uuid;

@@ -26,7 +26,6 @@ impl Quorum {
     ///
     /// Before a voter can respond to a new leader, it writes its vote, the leader's id and the log. The local
     /// disk gives an estimate of that time. Each failed epoch raises it, because other disks may be slower.
-    #[doc(hidden)]
     #[must_use]
     pub fn timeout_extension(&self) -> Duration {
         let backoff = self.config.timing.election_timeout * self.pace.epochs.saturating_sub(1);
@@ -34,7 +33,6 @@ impl Quorum {
     }
 
     /// Reports how long an [`Action::PersistQuorumState`] took. The timers that it began start now.
-    #[doc(hidden)]
     pub fn state_persisted(&mut self, took: Duration) {
         let before = self.timeout_extension();
         self.pace.write_time = took;

@@ -338,7 +338,6 @@ impl Quorum {
 
     /// Sets the listener on which this node connects to controllers: the first name in
     /// `controller.listener.names`.
-    #[doc(hidden)]
     pub fn set_listener(&mut self, name: String) {
         self.listener = name;
     }
@@ -402,7 +401,6 @@ impl Quorum {
     /// committed a record in its own epoch. Before that, its high watermark may be lower than the
     /// one that a follower got from the previous leader. A Kafka follower exits if the high
     /// watermark decreases.
-    #[doc(hidden)]
     #[must_use]
     pub fn reported_high_watermark(&self) -> Option<Offset> {
         let is_new_leader = self.is_leading() && self.active_epoch().is_none();

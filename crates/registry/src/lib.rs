@@ -16,7 +16,5 @@ mod node;
 mod record;
 mod state;
 
-#[doc(hidden)]
 pub use api::OfflineRegistry;
-#[doc(hidden)]
 pub use node::{Registry, Security, Statistics};

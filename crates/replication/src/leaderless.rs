@@ -91,7 +91,6 @@ fn last_epoch(log: &Log, is_last_leader: bool) -> LeaderEpoch {
 
 impl Partition {
     /// Keeps unclean recovery from mistaking this log, which has lost all its records, for an empty partition.
-    #[doc(hidden)]
     pub fn mark_emptied(&self) {
         self.was_emptied.store(true, Ordering::Release);
     }

@@ -24,15 +24,13 @@ pub use fetch_session::{
     FetchPlan, FetchPosition, Fetcher, FollowerStep, PartitionKey, PartitionResponse,
 };
 pub use follower_fetch::{Fetched, RemoteBoundary, RemoteLogs};
-pub use isr::{FollowerFetch, IsrMember, IsrProposal, Leader, LeaderState, ProgressCheck};
-#[doc(hidden)]
-pub use isr::{IdleFetches, SessionTime, alter_partition_command, alter_partition_errors};
+pub use isr::{
+    FollowerFetch, IdleFetches, IsrMember, IsrProposal, Leader, LeaderState, ProgressCheck,
+    SessionTime, alter_partition_command, alter_partition_errors,
+};
 pub use manager::{LocalLogs, ReplicaManager, STALLED_FETCH_BYTES};
 pub use pace::Pace;
-pub use partitions::Partitions;
-#[doc(hidden)]
-pub use partitions::{TopicCounts, TopicReplicas};
+pub use partitions::{Partitions, TopicCounts, TopicReplicas};
 pub use throttle::Side;
 pub use unreadable_followers::UnreadableFollowers;
-#[doc(hidden)]
 pub use {follower_fetch::Truncation, manager::ReplicationJob};

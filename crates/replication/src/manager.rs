@@ -77,7 +77,6 @@ pub struct ReplicaManager {
 
 impl ReplicaManager {
     /// Creates a manager. It fetches nothing until [`ReplicaManager::on_topics_changed`] is called.
-    #[doc(hidden)]
     pub fn new(
         runtime: Arc<dyn Scheduler<ReplicationJob>>,
         cache: Arc<MetadataCache>,
@@ -113,7 +112,6 @@ impl ReplicaManager {
     }
 
     /// Runs a job. Blocks.
-    #[doc(hidden)]
     #[inline]
     pub fn run(&self, job: ReplicationJob) {
         match job {

@@ -30,7 +30,6 @@ impl TopicReplicas {
 
 /// The traffic and requests of a topic, summed over its local replicas.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TopicCounts {
     /// Records appended by producers.
     pub messages_in: u64,
@@ -75,7 +74,6 @@ impl Partitions {
     }
 
     /// Returns the local replicas of a topic, for a caller that looks them up repeatedly.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_topic(&self, topic_id: Uuid) -> Weak<TopicReplicas> {
         self.by_topic.read().get(&topic_id).map(Arc::downgrade).unwrap_or_default()
@@ -135,7 +133,6 @@ impl Partitions {
     }
 
     /// Returns a snapshot of the replicas that match, sorted by topic id and index. `matches` must take no lock.
-    #[doc(hidden)]
     #[must_use]
     pub fn matching(&self, matches: impl Fn(&Partition) -> bool) -> Vec<Arc<Partition>> {
         let by_topic = self.by_topic.read();
@@ -146,7 +143,6 @@ impl Partitions {
     }
 
     /// Returns each topic's counts. They include replicas that have left, so they never decrease.
-    #[doc(hidden)]
     #[must_use]
     pub fn counts_by_topic(&self) -> BTreeMap<ByteString, TopicCounts> {
         let by_topic = self.by_topic.read();

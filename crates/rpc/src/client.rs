@@ -29,8 +29,18 @@ pub enum TrafficClass {
     Transactions,
     /// Liveness probes of other brokers' listeners.
     Probe,
-    /// Requests on behalf of the users of this node's web console.
-    Console,
+    /// Queries of another broker, such as the web console's.
+    NodeQuery,
+    /// Queries of a controller listener, such as a health check's.
+    ControllerQuery,
+    /// The offset lookups for a share group's lag.
+    ShareLag,
+    /// The schema registry's reads of its topic.
+    RegistryRead,
+    /// The schema registry's appends to its topic.
+    RegistryAppend,
+    /// The schema registry's queries of several brokers, which do not wait long for any.
+    RegistrySurvey,
     /// Records that share groups write to dead-letter topics.
     DeadLetters,
     /// Reads and writes of `__remote_log_metadata`.
@@ -46,10 +56,16 @@ impl TrafficClass {
 
     /// Whether a queued request expires even though the peer keeps responding. The senders of such a class
     /// stop waiting and send further requests, so nothing else bounds their queue.
-    #[doc(hidden)]
     #[must_use]
     pub const fn expires_in_queue(self) -> bool {
-        matches!(self, Self::Console)
+        matches!(
+            self,
+            Self::NodeQuery
+                | Self::ShareLag
+                | Self::RegistryRead
+                | Self::RegistryAppend
+                | Self::RegistrySurvey
+        )
     }
 }
 

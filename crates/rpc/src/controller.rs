@@ -311,7 +311,6 @@ impl ControllerChannel {
     }
 
     /// Sends one of this node's own commands to the controller.
-    #[doc(hidden)]
     pub fn submit_command(
         &self,
         command: &ControllerCommand,

@@ -10,18 +10,13 @@ mod controller;
 mod envelope;
 mod liveness;
 mod probe;
-mod purpose;
 
 pub use client::{
     CallError, Channel, OnResponse, PeerClient, Route, Sender, TrafficClass, Transport,
     broker_address,
 };
-#[doc(hidden)]
-pub use controller::ControllerReply;
-pub use controller::{ControllerChannel, ControllerClient, FORWARD_TIMEOUT};
+pub use controller::{ControllerChannel, ControllerClient, ControllerReply, FORWARD_TIMEOUT};
 pub use envelope::ForwardedClient;
 pub use liveness::BrokerLiveness;
 pub use ottla_raft::Address;
 pub use probe::Probe;
-#[doc(hidden)]
-pub use purpose::RequestPurpose;

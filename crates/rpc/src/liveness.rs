@@ -96,7 +96,6 @@ impl BrokerLiveness {
     }
 
     /// Returns the brokers that have a heartbeat connection to this node.
-    #[doc(hidden)]
     pub fn connected_brokers(&self) -> BTreeSet<BrokerId> {
         self.connections.lock().keys().copied().collect()
     }

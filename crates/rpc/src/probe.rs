@@ -151,7 +151,6 @@ impl BrokerLiveness {
     }
 
     /// Returns the brokers whose listeners refuse connections.
-    #[doc(hidden)]
     pub fn refusing(&self, now: Monotonic) -> BTreeSet<BrokerId> {
         let targets = self.probes.lock();
         targets.iter().filter(|(_, target)| target.is_dead(now)).map(|(id, _)| *id).collect()

@@ -4,8 +4,7 @@ use crate::{Channel, Route, TrafficClass};
 
 /// Why a node sends a request. Each purpose has its own connection, so none delays another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum RequestPurpose {
+pub enum TrafficClass {
     /// A query of another node, such as the web console's.
     NodeQuery,
     /// A query of a controller listener, such as a health check's.
@@ -22,15 +21,15 @@ pub enum RequestPurpose {
 
 /// A released transport knows only traffic classes, which choose the listener and the thread. Each purpose
 /// therefore takes a channel that its class does not use.
-impl From<RequestPurpose> for Route {
-    fn from(purpose: RequestPurpose) -> Self {
+impl From<TrafficClass> for Route {
+    fn from(purpose: TrafficClass) -> Self {
         let (class, channel) = match purpose {
-            RequestPurpose::NodeQuery => (TrafficClass::Console, 0),
-            RequestPurpose::ControllerQuery => (TrafficClass::Controller, u8::MAX),
-            RequestPurpose::ShareLag => (TrafficClass::Console, 16),
-            RequestPurpose::RegistryRead => (TrafficClass::Console, 32),
-            RequestPurpose::RegistryAppend => (TrafficClass::Console, 33),
-            RequestPurpose::RegistrySurvey => (TrafficClass::Console, 34),
+            TrafficClass::NodeQuery => (TrafficClass::Console, 0),
+            TrafficClass::ControllerQuery => (TrafficClass::Controller, u8::MAX),
+            TrafficClass::ShareLag => (TrafficClass::Console, 16),
+            TrafficClass::RegistryRead => (TrafficClass::Console, 32),
+            TrafficClass::RegistryAppend => (TrafficClass::Console, 33),
+            TrafficClass::RegistrySurvey => (TrafficClass::Console, 34),
         };
         Self { class, channel: Channel(channel) }
     }

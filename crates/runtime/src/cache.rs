@@ -63,7 +63,6 @@ impl MetadataCache {
     }
 
     /// Returns the rate limits of the node's log lines.
-    #[doc(hidden)]
     pub fn log_limits(&self) -> &LogLimits {
         &self.log_limits
     }
@@ -94,13 +93,11 @@ impl MetadataCache {
     }
 
     /// Returns the image that the replicas are applying, or else the last published one.
-    #[doc(hidden)]
     pub fn newest_image(&self) -> Arc<Image> {
         self.newest_image.load_full()
     }
 
     /// Records the image that the replicas apply before it is published.
-    #[doc(hidden)]
     pub fn begin_image(&self, image: Arc<Image>) {
         self.newest_image.store(image);
     }
@@ -113,14 +110,12 @@ impl MetadataCache {
     }
 
     /// Records that all metadata that was committed before `at` lies below the offset `end`.
-    #[doc(hidden)]
     pub fn confirm_committed_end(&self, end: Offset, at: Monotonic) {
         self.freshness.lock().confirm(end, at, self.published_end());
     }
 
     /// Returns a time, at most `now`, such that the published image has all metadata that was committed before it.
     /// Returns `None` until this process has caught up with the active controller.
-    #[doc(hidden)]
     pub fn current_as_of(&self, now: Monotonic) -> Option<Monotonic> {
         let confirmed = self.freshness.lock().current_as_of(self.published_end())?;
         Some(confirmed.min(now))

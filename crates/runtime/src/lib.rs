@@ -16,9 +16,7 @@ pub mod wait;
 
 pub use cache::{Identity, MetadataCache};
 pub use counter::Counter;
-pub use log_limit::LogLimit;
-#[doc(hidden)]
-pub use log_limit::{LogLimits, LogSubject};
+pub use log_limit::{LogLimit, LogLimits, LogSubject};
 pub use memory::MemoryPlan;
 pub use scheduler::{Runtime, Scheduler};
 pub use token_bucket::{TokenBucket, TokenRate};

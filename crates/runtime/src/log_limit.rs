@@ -50,7 +50,6 @@ struct Window {
 }
 
 /// Logs a line at INFO if the first argument, the decision of a rate limit, is true, and otherwise at DEBUG.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! info_if {
     ($is_allowed:expr, $($line:tt)+) => {
@@ -76,7 +75,6 @@ impl LogLimit {
     }
 
     /// Like [`LogLimits::allows`], for a component with only one subject.
-    #[doc(hidden)]
     pub fn allows_from(&self, subject: LogSubject, source: impl Hash, now: Monotonic) -> bool {
         let mut window = self.window.lock();
         log_suppressed(subject.name, window.renew(subject.window, now));
@@ -84,7 +82,6 @@ impl LogLimit {
     }
 
     /// Like [`LogLimits::flush`], for [`LogLimit::allows_from`].
-    #[doc(hidden)]
     pub fn flush(&self, subject: LogSubject, now: Monotonic) {
         let mut window = self.window.lock();
         if window.ends <= now {

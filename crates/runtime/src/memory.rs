@@ -48,7 +48,6 @@ impl MemoryPlan {
 
     /// Returns how many more expensive requests the console or the registry runs for other principals, while one principal has
     /// [`Self::expensive_requests`] of them: one from 768 MiB on.
-    #[doc(hidden)]
     #[must_use]
     pub fn spare_requests(self) -> usize {
         usize::from(self.limit >= 768 * MIB)
@@ -61,7 +60,6 @@ impl MemoryPlan {
     }
 
     /// Returns the limit on the state of the schema registry.
-    #[doc(hidden)]
     #[must_use]
     pub fn schema_bytes(self) -> usize {
         self.fraction(2, 4096 * MIB)

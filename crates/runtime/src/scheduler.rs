@@ -42,7 +42,6 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// Whether the calling thread may write to a log directory itself, rather than in a job. A timer thread and the
     /// metadata publisher may not, because any write can pause. Nor may a network thread while the directory is known to be slow.
-    #[doc(hidden)]
     fn may_write_inline(&self, _log_dir: &Path) -> bool {
         true
     }

@@ -63,7 +63,6 @@ impl TokenBucket {
     }
 
     /// Forgives the debt that would take longer than `seconds` to repay.
-    #[doc(hidden)]
     pub fn limit_debt(&mut self, seconds: f64, rate: TokenRate, now: Monotonic) {
         self.refill(rate, now);
         self.set_missing(self.missing.min(rate.burst + seconds * rate.per_second), rate, now);

@@ -31,7 +31,6 @@ impl Waiter {
     }
 
     /// Cancels all registrations, and lets the waiter fire again. Allocates only if an event source still holds it.
-    #[doc(hidden)]
     pub fn renew(self: &mut Arc<Self>) {
         if let Some(waiter) = Arc::get_mut(self) {
             (waiter.fired, waiter.spent) = (AtomicBool::new(false), AtomicBool::new(false));
@@ -126,19 +125,7 @@ impl Wakes {
 }
 
 /// Runs `change` under `lock`, releases the lock, and then fires the waiters that `change` collected.
-#[doc(hidden)]
 pub fn lock_and_wake<S, T>(lock: &Mutex<S>, change: impl FnOnce(&mut S, &mut Wakes) -> T) -> T {
-    let mut wakes = Wakes::default();
-    let result = change(&mut lock.lock(), &mut wakes);
-    wakes.deliver();
-    result
-}
-
-/// Runs `change` under a lock of `parking_lot`, releases it, and then fires the waiters that `change` collected.
-pub fn update_and_wake<S, T>(
-    lock: &parking_lot::Mutex<S>,
-    change: impl FnOnce(&mut S, &mut Wakes) -> T,
-) -> T {
     let mut wakes = Wakes::default();
     let result = change(&mut lock.lock(), &mut wakes);
     wakes.deliver();

@@ -37,7 +37,9 @@ pub fn encoded_len(value: &impl Serialize, bytes_max: usize) -> Option<usize> {
 
 /// A writer that fails instead of exceeding a size.
 pub struct Limited<W> {
+    /// The writer that gets the bytes.
     pub inner: W,
+    /// The bytes that may still be written.
     pub bytes_left: usize,
 }
 

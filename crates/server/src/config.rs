@@ -219,7 +219,11 @@ fn resolve_path_encodings(file: &Decoded) -> Result<Vec<DecodedPaths>, ConfigErr
             "{}={} is UTF-8, which Kafka reads as {}; using {used}",
             ours.key, ours.value, javas.value
         );
-        decoded_paths.push(DecodedPaths { key: ours.key, paths: used, warning: Warning(warning) });
+        decoded_paths.push(DecodedPaths {
+            key: ours.key,
+            paths: used,
+            warning: Warning::new(warning),
+        });
     }
     Ok(decoded_paths)
 }
@@ -300,7 +304,7 @@ mod tests {
         let options = Options { config: Some(file), ..Options::default() };
         let used = || {
             let loaded = options.load().unwrap();
-            assert!(loaded.warnings.iter().any(|w| w.0.contains("which Kafka reads as")));
+            assert!(loaded.warnings.iter().any(|w| w.message.contains("which Kafka reads as")));
             PathBuf::from(loaded.config.log_dirs().join(","))
         };
         assert_eq!(used(), ours);

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use ottla_config::{BrokerConfig, ConfigError};
 use ottla_storage::dirs::DirsError;
 
+use crate::format::FormatCommand;
+
 /// An error that prevents a node from starting or its storage from being formatted.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -38,13 +40,13 @@ pub enum StartError {
     #[error(
         "{path} is not formatted: it has no meta.properties. {advice}",
         path = path.display(),
-        advice = format_advice(command)
+        advice = command.advice()
     )]
     Unformatted {
         /// The unformatted directory.
         path: PathBuf,
         /// The command that formats it.
-        command: String,
+        command: FormatCommand,
     },
     /// Formatting, quorum recovery or a test's configuration was rejected, for the given reason.
     #[error("{0}")]
@@ -107,31 +109,6 @@ impl StartError {
     }
 }
 
-/// The remedy for an unformatted directory, given the command that formats it. The released
-/// [`StartError::Unformatted`] has only the command's text, so this function alone looks for its options.
-fn format_advice(command: &str) -> String {
-    let creates_cluster = command.contains(" --standalone");
-    let needs_cluster_id = command.contains(" --cluster-id ID");
-    if !creates_cluster {
-        let id = if needs_cluster_id {
-            ", with the ID that `ottla cluster info` shows for a running cluster"
-        } else {
-            ""
-        };
-        return format!(
-            "If the node had data, mount the correct volume there. If it lost its disk, run `ottla cluster \
-             replace-disk` (docs/OPERATIONS.md#replace-a-disk). For a new node, run `{command}` once{id}"
-        );
-    }
-    // The configuration of a cluster's first node often still lists only that node.
-    format!(
-        "If the node had data, mount the correct volume there. If it lost its disk and the cluster has other \
-         controllers, add them to controller.quorum.bootstrap.servers and run `{}`. Only to create a new \
-         cluster, run `{command}` once",
-        command.replacen(" --standalone", " --no-initial-controllers --cluster-id ID", 1)
-    )
-}
-
 /// The remedy to append to a bind error; empty if there is none.
 fn listen_hint(error: &io::Error) -> &'static str {
     match error.kind() {
@@ -143,23 +120,5 @@ fn listen_hint(error: &io::Error) -> &'static str {
             "; ports below 1024 require root or CAP_NET_BIND_SERVICE"
         }
         _ => "",
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_advice_for_an_unformatted_directory_follows_the_options_of_the_command() {
-        for (options, want) in [
-            ("--standalone", "Only to create a new cluster"),
-            ("--cluster-id ID", "with the ID that `ottla cluster info` shows"),
-            ("--ignore-formatted", "For a new node"),
-        ] {
-            let advice = format_advice(&format!("ottla storage format {options} --config f"));
-            assert!(advice.contains(want), "{options}: {advice}");
-            assert_eq!(advice.contains("with the ID"), options == "--cluster-id ID", "{advice}");
-        }
     }
 }

@@ -1,5 +1,6 @@
 //! Formats a node's directories, as `kafka-storage format` does.
 
+mod advice;
 pub(crate) mod auto_format;
 mod existing_quorum;
 mod first_voters;
@@ -7,6 +8,7 @@ mod own_address;
 
 use std::path::Path;
 
+pub use advice::FormatCommand;
 pub use first_voters::{FirstVoters, InitialController};
 use ottla_config::BrokerConfig;
 use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, write_batches};
@@ -71,55 +73,13 @@ pub(crate) fn check_is_dir(path: &Path) -> Result<(), StartError> {
     Err(StartError::Format(format!("log.dirs contains {}, {message}", path.display())))
 }
 
-/// The command to suggest for formatting the node's unformatted directories.
-pub(crate) fn command(disk: &dyn Disk, config: &BrokerConfig, file: Option<&Path>) -> String {
-    let mut command = "ottla storage format".to_owned();
-    let is_partly_formatted = matches!(known_cluster_id(disk, config), Ok(Some(_)));
-    let metadata = MetaProperties::read(disk, Path::new(config.metadata_log_dir()));
-    let has_metadata = matches!(metadata, Ok(Some(_)));
-    let is_in_larger_cluster = !config.is_controller() || config.quorum_voters().len() > 1;
-    if config.is_controller() && config.quorum_voters().is_empty() {
-        // A controller that lost its disk must rejoin the others, not create a new cluster.
-        let is_one_of_several = !own_address::other_controllers(config).is_empty();
-        command.push_str(if has_metadata {
-            " --no-initial-controllers"
-        } else if is_one_of_several {
-            " --no-initial-controllers --cluster-id ID"
-        } else {
-            " --standalone"
-        });
-    } else if !is_partly_formatted && is_in_larger_cluster {
-        // Without the option the node would get a random cluster id, which the controllers reject.
-        command.push_str(" --cluster-id ID");
-    }
-    if is_partly_formatted {
-        command.push_str(" --ignore-formatted");
-    }
-    match file {
-        Some(file) => command.push_str(&format!(" --config {}", file.display())),
-        None => command.push_str(&format!(" --data-dir {}", config.log_dirs().join(","))),
-    }
-    command
-}
-
 /// Formats the node's directories. Returns the cluster id and the directories that were formatted or skipped.
+/// `acls` are the initial ACLs of a new cluster.
 ///
 /// # Errors
 /// The options are incomplete or conflict, a directory is already formatted or belongs to another node or
 /// cluster, or a disk operation fails.
 pub fn format(
-    disk: &dyn Disk,
-    config: &BrokerConfig,
-    format: &Format,
-) -> Result<(String, Formatted), StartError> {
-    format_with_acls(disk, config, format, &[])
-}
-
-/// Like [`format()`], with the initial ACLs of a new cluster.
-///
-/// # Errors
-/// As for [`format()`].
-pub fn format_with_acls(
     disk: &dyn Disk,
     config: &BrokerConfig,
     format: &Format,

@@ -49,24 +49,16 @@ pub use env::disk::RealDisk;
 pub use error::StartError;
 pub use fail_stop::FailStop;
 pub use format::auto_format::format_for_start;
-pub use format::{FirstVoters, Format, InitialController, format};
-#[doc(hidden)]
-pub use format::{auto_format::format_for_start_with_acls, format_with_acls};
+pub use format::{FirstVoters, Format, FormatCommand, InitialController, format};
 pub use memory::cgroup_memory_limit;
 pub use network::acceptor::BrokerAcceptor;
-#[doc(hidden)]
 pub use ottla_broker::quorum::recovery;
 #[cfg(feature = "schema-registry")]
-#[doc(hidden)]
 pub use ottla_registry::OfflineRegistry;
-#[doc(hidden)]
-pub use process::run::run_fixture;
-pub use process::run::{Launch, run, run_loaded, run_with};
-pub use quorum_recovery::{Standalone, stand_alone};
-#[doc(hidden)]
-pub use quorum_recovery::{restored_node, stopped_node};
+pub use process::run::{Launch, run, run_loaded};
+pub use quorum_recovery::{Standalone, restored_node, stand_alone, stopped_node};
 pub use random::random_uuid;
 pub use server::{Node, runtime};
-#[doc(hidden)]
-pub use testing::{Fixture, InitialTopics, TopicSpec, with_test_defaults};
-pub use testing::{check_for_tests, test_defaults};
+pub use testing::{
+    Fixture, InitialTopics, TopicSpec, check_for_tests, test_defaults, with_test_defaults,
+};

@@ -112,7 +112,7 @@ fn render(status: &NodeStatus, scrapes: &ScrapeState) -> String {
     gauges::blocked_times(&mut page, &(scrapes.blocked_times)());
     health::render(&mut page, status);
     partitions::render(&mut page, &status.broker);
-    lag::render(&mut page, &status.broker, &status.lag.measure_all(&status.broker, Detail::Time));
+    lag::render(&mut page, &status.broker, &status.lag.measure(&status.broker, Detail::Time));
     raft::render(&mut page, &status.broker, &scrapes.raft_traffic);
     scrapes.rates.lock().render(&mut page, &status.broker);
     remote::render(&mut page, &status.broker, &mut scrapes.remote.lock());

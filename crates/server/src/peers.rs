@@ -470,7 +470,8 @@ mod tests {
     async fn a_queued_request_expires_only_if_the_peer_is_silent_or_its_sender_gives_up() {
         let (frame, timeout) = (Bytes::from_static(&[0, 0, 0, 2, 1, 2]), Duration::from_secs(30));
         let long_ago = Instant::now().checked_sub(timeout).unwrap();
-        for (line, waits) in [(TrafficClass::Transactions, true), (TrafficClass::Console, false)] {
+        for (line, waits) in [(TrafficClass::Transactions, true), (TrafficClass::NodeQuery, false)]
+        {
             let mut connection = echo_connection(line).await;
             let mut timer = ConnectionTimer::new();
             for (queued_at, is_sent) in

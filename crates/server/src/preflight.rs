@@ -56,20 +56,13 @@ pub(crate) struct Prepared {
 }
 
 /// Runs the checks of startup on this machine, without starting the node.
+/// This also writes to the remote storage, as a broker would.
 #[must_use]
 pub fn check_local(options: &Options) -> Vec<Check> {
-    check_in(options, Scope::Local { may_write: false })
-}
-
-/// Like [`check_local`], but also writes to the remote storage, as a broker would.
-#[doc(hidden)]
-#[must_use]
-pub fn diagnose_local(options: &Options) -> Vec<Check> {
     check_in(options, Scope::Local { may_write: true })
 }
 
 /// Checks only the directories, as startup does.
-#[doc(hidden)]
 pub fn check_directories(loaded: &Loaded) -> Result<(), StartError> {
     directories::check(loaded)
 }

@@ -56,7 +56,6 @@ pub fn stand_alone(config: &BrokerConfig, execute: bool) -> Result<Standalone, S
 ///
 /// # Errors
 /// The node is running, or a directory is unformatted or unreadable.
-#[doc(hidden)]
 pub fn stopped_node(config: &BrokerConfig) -> Result<StoppedNode, StartError> {
     open(config, BrokerId(config.node_id()), &all_dirs(config))
 }
@@ -65,7 +64,6 @@ pub fn stopped_node(config: &BrokerConfig) -> Result<StoppedNode, StartError> {
 ///
 /// # Errors
 /// A directory is in use or unreadable.
-#[doc(hidden)]
 pub fn restored_node(config: &BrokerConfig, node: BrokerId) -> Result<StoppedNode, StartError> {
     open(config, node, &formatted_dirs(config))
 }

@@ -94,19 +94,11 @@ fn configure(builder: &mut Builder, name: &str) {
 impl Node {
     /// Starts a node whose client connections run on `runtime`. Sets `is_ready` just before it accepts
     /// clients. A fatal error exits the process.
+    /// With a `fixture`, the node serves a test.
     ///
     /// # Errors
     /// The node cannot start; see [`StartError`].
     pub fn start(
-        loaded: &Loaded,
-        runtime: &Runtime,
-        is_ready: Arc<AtomicBool>,
-    ) -> Result<Self, StartError> {
-        Self::start_as(None, loaded, runtime, &is_ready)
-    }
-
-    /// Like [`Node::start`], optionally as a test fixture.
-    pub(crate) fn start_as(
         fixture: Option<&Fixture>,
         loaded: &Loaded,
         runtime: &Runtime,
@@ -117,24 +109,12 @@ impl Node {
 
     /// Starts a node inside another program, and blocks until it accepts clients. A fatal error halts only this
     /// node, through `fail_stop`. Dropping the node also halts it.
+    /// With a `fixture`, the node serves a test.
     ///
     /// # Errors
     /// The node cannot start, or has halted. The message contains no secrets, and the node's ports and
     /// directories are free again.
     pub fn start_embedded(
-        loaded: &Loaded,
-        runtime: &Runtime,
-        fail_stop: &FailStop,
-    ) -> Result<Self, StartError> {
-        Self::start_embedded_as(None, loaded, runtime, fail_stop)
-    }
-
-    /// Like [`Node::start_embedded`], optionally as a test fixture.
-    ///
-    /// # Errors
-    /// As for [`Node::start_embedded`].
-    #[doc(hidden)]
-    pub fn start_embedded_as(
         fixture: Option<&Fixture>,
         loaded: &Loaded,
         runtime: &Runtime,

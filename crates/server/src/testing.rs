@@ -5,7 +5,7 @@ mod topic_spec;
 
 use std::path::{Component, Path, PathBuf};
 
-use ottla_config::{BrokerConfig, Warning};
+use ottla_config::BrokerConfig;
 use ottla_storage::dirs::{META_PROPERTIES, list_logs};
 
 pub use self::initial_topics::InitialTopics;
@@ -13,10 +13,6 @@ pub use self::topic_spec::TopicSpec;
 use crate::config::{Loaded, all_dirs};
 use crate::env::disk::RealDisk;
 use crate::error::StartError;
-
-/// The parts of the warnings about an unknown key that follow the key.
-const UNKNOWN_KEY: [&str; 2] =
-    [" is not a broker configuration key", " is not a tiered storage setting"];
 
 /// These settings save time and files, and change nothing that a client may rely on. Timeouts and topic
 /// defaults stay as in production, because applications test against them.
@@ -31,7 +27,6 @@ const DEFAULTS: [(&str, &str); 7] = [
 ];
 
 /// Marks a node as a test fixture; see [`ottla_broker::Broker::set_fixture`].
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct Fixture {
     /// A directory that the fixture has created, and deletes after the test.
@@ -60,7 +55,6 @@ pub fn test_defaults() -> Vec<(String, String)> {
 
 /// Puts a fixture's defaults before the user's `overrides`: [`test_defaults`], and the shortest permitted
 /// assignment interval for share groups. Their first assignment is empty, so it delays their first records.
-#[doc(hidden)]
 #[must_use]
 pub fn with_test_defaults(overrides: &[(String, String)]) -> Vec<(String, String)> {
     let min = overrides.iter().rfind(|(key, _)| key == "group.share.min.assignment.interval.ms");
@@ -75,17 +69,12 @@ pub fn with_test_defaults(overrides: &[(String, String)]) -> Vec<(String, String
 /// # Errors
 /// One of those mistakes.
 pub fn check_for_tests(loaded: &Loaded) -> Result<(), StartError> {
-    let unknown = loaded.warnings.iter().filter(|warning| is_about_unknown_key(warning));
-    let unknown: Vec<_> = unknown.map(|warning| warning.0.replace("; ignored", "")).collect();
+    let unknown = loaded.warnings.iter().filter(|warning| warning.is_unknown_key);
+    let unknown: Vec<_> = unknown.map(|warning| warning.message.replace("; ignored", "")).collect();
     if !unknown.is_empty() {
         return Err(StartError::Format(format!("configuration: {}", unknown.join("; "))));
     }
     all_dirs(&loaded.config).iter().try_for_each(|dir| reject_foreign_data(dir))
-}
-
-/// Whether a warning reports an unknown key. The released [`Warning`] type holds only text.
-fn is_about_unknown_key(warning: &Warning) -> bool {
-    UNKNOWN_KEY.iter().any(|part| warning.0.contains(part))
 }
 
 fn reject_foreign_data(dir: &Path) -> Result<(), StartError> {

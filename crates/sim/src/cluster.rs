@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 
-#[doc(hidden)]
 pub use crate::checkers::deadlines::Operation;
 use crate::driver::Simulation;
 pub use crate::faults::schedule::FaultKind;
@@ -61,7 +60,6 @@ pub struct Outcome {
 
 /// The result of a run and the faults that it exercised.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Report {
     /// The outcome, or the first violation.
     pub result: Result<Outcome, Counterexample>,
@@ -78,10 +76,8 @@ pub struct Report {
     /// The coverage counters of tiered storage.
     pub tiered: TieredCounts,
     /// The rare states that the run reached.
-    #[doc(hidden)]
     pub coverage: Coverage,
     /// The number of operations of each kind that ended under load.
-    #[doc(hidden)]
     pub operations: BTreeMap<Operation, u64>,
 }
 
@@ -92,14 +88,12 @@ pub fn tests_fast_failover(seed: u64) -> bool {
 }
 
 /// Whether the seed freezes a leader's metadata during an ISR expansion. This does not run the seed.
-#[doc(hidden)]
 #[must_use]
 pub fn tests_frozen_leader(seed: u64) -> bool {
     Topology::of_seed(seed, Profile::Cluster { is_3_9: false }).0.tests_frozen_leader
 }
 
 /// Whether the seed begins with a node whose connections are rejected. This does not run the seed.
-#[doc(hidden)]
 #[must_use]
 pub fn has_rejected_node(seed: u64) -> bool {
     Topology::of_seed(seed, Profile::Cluster { is_3_9: false }).0.has_rejected_node

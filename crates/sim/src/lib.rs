@@ -40,7 +40,6 @@ mod mutation;
 mod profile;
 mod reader;
 mod records;
-#[doc(hidden)]
 pub mod scenario;
 mod single_node;
 mod tiering;
@@ -52,9 +51,7 @@ mod violation;
 mod workload;
 
 pub use driver::env::SimEnv;
-#[doc(hidden)]
-pub use model::Coverage;
-pub use model::{Counts, TieredCounts};
+pub use model::{Counts, Coverage, TieredCounts};
 pub use mutation::Mutation;
 pub use single_node::{Options, Outcome, run, simulate};
 pub use violation::{Counterexample, Failure, ViolationKind};

@@ -5,7 +5,6 @@ use std::fmt;
 
 /// The guarantee that a run violated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum ViolationKind {
     /// An acknowledged or consumed record is missing or unreadable.
     RecordLost,
@@ -117,7 +116,6 @@ impl fmt::Display for Failure {
 
 /// A failed run and the guarantee that it violated.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Counterexample {
     /// The violated guarantee.
     pub kind: ViolationKind,

@@ -97,7 +97,6 @@ impl Log {
     ///
     /// # Errors
     /// As [`Log::append_as_leader`].
-    #[doc(hidden)]
     pub fn append_untracked(
         &mut self,
         batch: &ValidatedBatch<'_>,
@@ -223,7 +222,6 @@ impl Log {
     ///
     /// # Errors
     /// See [`AppendError`]. A rejected batch leaves the log unchanged.
-    #[doc(hidden)]
     pub fn append_timed_marker(
         &mut self,
         marker: &TxnMarker,

@@ -43,7 +43,6 @@ pub struct Space {
 }
 
 /// Identifies the storage of a log directory. The values are opaque and contain no whitespace.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeId {
     /// Stays the same across reboots, but differs for a copy of the directory's files.
@@ -88,13 +87,11 @@ pub trait Disk: Send + Sync + 'static {
     fn space(&self, path: &Path) -> io::Result<Space>;
 
     /// Identifies the storage of a formatted log directory, if possible.
-    #[doc(hidden)]
     fn volume_id(&self, _log_dir: &Path) -> Option<VolumeId> {
         None
     }
 
     /// Whether a tool has moved a log's directory or active segment, or set its attributes, since its last write.
-    #[doc(hidden)]
     fn looks_restored(&self, _dir: &Path) -> bool {
         false
     }
@@ -110,7 +107,6 @@ pub trait DiskFile: Send + Sync + 'static {
     }
     /// Returns the position at which the trailing hole of a sparse file starts. Returns the file's
     /// length if there is no such hole, or if holes cannot be detected.
-    #[doc(hidden)]
     fn data_end(&self) -> io::Result<u64> {
         self.len()
     }

@@ -12,7 +12,6 @@ use crate::log::Log;
 const PREFIX: &str = "ottla-first-copy-";
 
 /// The start of a follower's copy of a compacted log.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FirstCopy {
     /// The latest leader epoch in which the follower appended to the copy.
@@ -38,7 +37,6 @@ impl FirstCopy {
 
 impl Log {
     /// Returns the recorded first copy, which may be complete.
-    #[doc(hidden)]
     #[must_use]
     pub fn first_copy(&self) -> Option<FirstCopy> {
         self.first_copy.as_deref().copied()
@@ -48,7 +46,6 @@ impl Log {
     ///
     /// # Errors
     /// An I/O error. The caller must then append nothing.
-    #[doc(hidden)]
     pub fn begin_first_copy(&mut self, copy: FirstCopy) -> Result<(), StorageError> {
         self.begin_change()?;
         let recorded = self.record_first_copy(copy);
@@ -66,7 +63,6 @@ impl Log {
     ///
     /// # Errors
     /// An I/O error.
-    #[doc(hidden)]
     pub fn set_first_copy(&mut self, copy: Option<FirstCopy>) -> Result<(), StorageError> {
         if self.first_copy() == copy {
             return Ok(());

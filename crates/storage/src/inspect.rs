@@ -7,7 +7,6 @@ use std::path::Path;
 
 use ottla_protocol::ids::{Offset, Timestamp};
 
-#[doc(hidden)]
 pub use self::log_summary::{LogSummary, OnBatch};
 use crate::error::StorageError;
 use crate::index_file::{Entry, OffsetEntry, TimeEntry};

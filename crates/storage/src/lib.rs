@@ -46,20 +46,18 @@ mod unsynced_files;
 mod validate;
 
 pub use append::Appended;
-#[doc(hidden)]
-pub use clean::{CleanBacklog, CleanStats, Replication};
-pub use clean::{CleanError, CleanProgress, CleanRules, CleanWork, Cleaning, Installing};
+pub use clean::{
+    CleanBacklog, CleanError, CleanProgress, CleanRules, CleanStats, CleanWork, Cleaning,
+    Installing, Replication,
+};
 pub use cold::ColdRead;
 pub use config::{LocalRetention, OpenLog};
-#[doc(hidden)]
-pub use disk::VolumeId;
-pub use disk::{DirEntry, Disk, DiskFile, OpenMode, Space};
+pub use disk::{DirEntry, Disk, DiskFile, OpenMode, Space, VolumeId};
 pub use epochs::{EpochCache, EpochEntry};
 pub use error::{
     AppendError, CaseConflict, ProducerStateError, ReadError, StorageError, is_out_of_files,
     is_temporary,
 };
-#[doc(hidden)]
 pub use first_copy::FirstCopy;
 pub use flush::{FlushWork, Flushed, SharedFlush};
 pub use location::LogDisk;
@@ -68,12 +66,9 @@ pub use open_files::OpenFiles;
 pub use producers::{
     CompletedTxn, ProducerBatch, ProducerState, TxnEnd, TxnMarker, Unverified, VerificationGuard,
 };
-#[doc(hidden)]
-pub use read::is_exhausted_at;
-pub use read::{LogReader, LogSlice};
+pub use read::{LogReader, LogSlice, is_exhausted_at};
 pub use recovery::{Cut, RecoveryReport};
 pub use renames::NamesWork;
-#[doc(hidden)]
 pub use repair::{RepairStatus, SegmentRepair};
 pub use scrub::{BatchLocation, CorruptBatch, Recheck, ScrubStart, SegmentScrub};
 pub use search::FoundTimestamp;
@@ -84,7 +79,6 @@ pub use truncate::{DeleteWork, Retired};
 pub use txn_index::AbortedTxn;
 pub use unreadable::{UnreadablePage, UnreadablePages};
 pub use validate::{InvalidBatch, RejectedRecord, ValidatedBatch, framing_error, is_single_batch};
-#[doc(hidden)]
 pub use {
     append::mirror::MirrorBatches,
     config::LogSettings,

@@ -218,7 +218,6 @@ impl Log {
     }
 
     /// Returns the state of one producer.
-    #[doc(hidden)]
     #[must_use]
     pub fn producer(&self, producer_id: ProducerId) -> Option<&ProducerState> {
         self.producers.get(producer_id)
@@ -282,7 +281,6 @@ impl Log {
 
     /// Takes over the leader epochs of `source`, of which this log is a complete copy. The batches alone do not
     /// show where an epoch starts, because compaction may have removed its first ones.
-    #[doc(hidden)]
     pub fn copy_epochs_from(&mut self, source: &Self) {
         if self.epochs != source.epochs {
             self.epochs.clone_from(&source.epochs);
@@ -292,13 +290,11 @@ impl Log {
 
     /// Takes over the producer state of `source`, of which this log is a complete copy. The batches alone do not
     /// show the producers whose records are deleted.
-    #[doc(hidden)]
     pub fn copy_producers_from(&mut self, source: &Self) {
         self.producers.copy_from(&source.producers);
     }
 
     /// Counts the truncations that have reached below the active segment since the log was opened.
-    #[doc(hidden)]
     #[must_use]
     pub fn sealed_truncation_count(&self) -> u32 {
         self.sealed_truncations.load(Ordering::Acquire)
@@ -313,14 +309,12 @@ impl Log {
 
     /// Returns the log's current settings.
     #[must_use]
-    #[doc(hidden)]
     pub fn settings(&self) -> &LogSettings {
         &self.settings
     }
 
     /// Replaces the log's settings, with effect from the next operation. Disabling tiered storage
     /// raises the log start offset to the local log start offset.
-    #[doc(hidden)]
     pub fn set_settings(&mut self, settings: LogSettings) {
         let (was_tiered, local_start) = (self.is_tiered(), self.local_log_start_offset());
         self.settings = settings;

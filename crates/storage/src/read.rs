@@ -61,7 +61,6 @@ impl LogSlice {
     /// Whether the read's upper bound, such as the high watermark, lies in a later segment than
     /// this slice. A slice covers only one segment, so waiting for new records cannot make it
     /// longer.
-    #[doc(hidden)]
     #[must_use]
     pub const fn continues(&self) -> bool {
         self.continues
@@ -69,7 +68,6 @@ impl LogSlice {
 
     /// The bytes that the read removed: an incomplete last batch, and for a consumer the empty batches
     /// behind the first record. Kafka sends them, so they count towards a fetch's size limits.
-    #[doc(hidden)]
     #[must_use]
     pub const fn trimmed_bytes(&self) -> u32 {
         self.trimmed_bytes
@@ -139,7 +137,6 @@ pub struct LogReader<'l> {
 
 impl Log {
     /// Whether `bound` lies in a later segment than `from`. Unlike [`LogSlice::continues`], this needs no read.
-    #[doc(hidden)]
     #[must_use]
     pub fn spans_segments(&self, from: Offset, bound: Offset) -> bool {
         self.segment_at(from) < self.segment_at(bound)
@@ -218,7 +215,6 @@ impl LogReader<'_> {
     ///
     /// # Errors
     /// See [`LogReader::read`].
-    #[doc(hidden)]
     pub fn read_trimmed(
         &self,
         from: Offset,

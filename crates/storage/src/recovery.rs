@@ -82,7 +82,6 @@ impl Log {
     ///
     /// # Errors
     /// An I/O error, or [`StorageError::Corrupt`] for a file that cannot be parsed.
-    #[doc(hidden)]
     pub fn open(
         disk: impl Into<LogDisk>,
         dir: PathBuf,

@@ -32,7 +32,6 @@ const COPY: &str = "log.tmp";
 
 /// A task that corrects one segment's empty batches that clients cannot parse. The caller calls
 /// [`SegmentRepair::step`] and [`Log::advance_repair`] in turn until the repair ends.
-#[doc(hidden)]
 pub struct SegmentRepair {
     loc: LogLocation,
     base: Offset,
@@ -46,9 +45,7 @@ pub struct SegmentRepair {
 }
 
 /// The state of a [`SegmentRepair`].
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RepairStatus {
     /// The repair is not finished: call [`SegmentRepair::step`] again.
     Working,
@@ -71,13 +68,11 @@ impl Log {
     ///
     /// Do not call this while a [`SegmentRepair`] of this log is running. That repair could then
     /// overwrite a newly compacted segment with a copy of the old segment.
-    #[doc(hidden)]
     pub fn require_repair(&mut self) {
         self.segments.iter_mut().for_each(|segment| segment.unrepaired_bytes = segment.size);
     }
 
     /// Whether any segment still awaits the repair that [`Log::require_repair`] requested.
-    #[doc(hidden)]
     #[must_use]
     pub fn needs_repair(&self) -> bool {
         self.segments.iter().any(|segment| segment.unrepaired_bytes > 0)
@@ -85,7 +80,6 @@ impl Log {
 
     /// Returns a checksum of the segments' base offsets and sizes. The checksum changes when the
     /// log is appended to or compacted.
-    #[doc(hidden)]
     #[must_use]
     pub fn fingerprint(&self) -> u32 {
         let values = self.segments.iter().flat_map(|segment| [segment.base.0, segment.size.into()]);
@@ -96,7 +90,6 @@ impl Log {
     ///
     /// # Errors
     /// The segment cannot be opened.
-    #[doc(hidden)]
     pub fn begin_repair(&self) -> Result<Option<SegmentRepair>, StorageError> {
         let Some(segment) = self.segments.iter().find(|segment| segment.unrepaired_bytes > 0)
         else {
@@ -123,7 +116,6 @@ impl Log {
     ///
     /// # Errors
     /// An I/O error. The caller must drop `repair`. The segment stays marked for a later repair.
-    #[doc(hidden)]
     pub fn advance_repair(
         &mut self,
         repair: &mut SegmentRepair,

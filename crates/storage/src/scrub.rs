@@ -67,7 +67,6 @@ pub struct BatchLocation {
 
 /// A batch that failed verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CorruptBatch {
     /// The location of the corrupt batch.
     pub location: BatchLocation,
@@ -137,7 +136,6 @@ impl SegmentScrub {
     }
 
     /// Whether the batches verified so far include an empty batch that clients cannot parse.
-    #[doc(hidden)]
     #[must_use]
     pub const fn needs_repair(&self) -> bool {
         self.needs_repair

@@ -82,14 +82,12 @@ impl RemoteState {
     ///
     /// # Errors
     /// The leader epochs or the producer snapshot are invalid.
-    #[doc(hidden)]
     pub fn producers(&self) -> Result<Vec<ProducerState>, String> {
         Ok(self.parse()?.1.iter().cloned().collect())
     }
 
     /// Drops the sequence numbers and epochs of another cluster's producers. A local producer with the same id
     /// would be fenced, or have its batches dropped as duplicates. Open transactions remain, to be aborted.
-    #[doc(hidden)]
     pub fn reset_producers(&mut self) {
         // An invalid snapshot remains, and fails the installation.
         if let Ok(mut producers) = Producers::from_snapshot(&self.producer_snapshot) {

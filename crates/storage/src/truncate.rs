@@ -380,7 +380,6 @@ impl Log {
     ///
     /// # Errors
     /// An I/O error.
-    #[doc(hidden)]
     pub fn retire_deleted_segments(&mut self, now: Now) -> Result<Option<Retired>, StorageError> {
         self.begin_change()?;
         let done =
@@ -398,13 +397,11 @@ impl Log {
     }
 
     /// Tells the log whether its disk is so full that even a small segment of deleted records must be removed.
-    #[doc(hidden)]
     pub const fn set_low_on_space(&mut self, is_low: bool) {
         self.is_low_on_space = is_low;
     }
 
     /// Whether the log start offset `start` deletes all records of the active segment, and its space is worth a roll.
-    #[doc(hidden)]
     #[must_use]
     pub fn frees_active_segment(&self, start: Offset) -> bool {
         if start < self.next_offset {
@@ -419,7 +416,6 @@ impl Log {
     ///
     /// # Errors
     /// An I/O error.
-    #[doc(hidden)]
     pub fn expired_bytes(&self, now: Now) -> Result<u64, StorageError> {
         let local = self.settings.local_retention.map(|local| self.limits(local));
         let limits = local.unwrap_or_else(|| Limits::total(&self.settings));
@@ -431,7 +427,6 @@ impl Log {
     ///
     /// # Errors
     /// An I/O error.
-    #[doc(hidden)]
     pub fn retention_timestamps(&self) -> Result<Vec<(Timestamp, u64)>, StorageError> {
         let mut newest = Timestamp::NONE;
         let filled = self.segments.iter().filter(|segment| segment.size > 0);
@@ -447,7 +442,6 @@ impl Log {
     ///
     /// # Errors
     /// An I/O error.
-    #[doc(hidden)]
     pub fn retire_segments_below(
         &mut self,
         end: Offset,

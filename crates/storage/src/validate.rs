@@ -301,14 +301,12 @@ pub fn validate_batch<'a>(
 }
 
 /// Whether the records are exactly one batch that this version of Produce may carry.
-#[doc(hidden)]
 #[must_use]
 pub fn is_single_batch(bytes: &[u8], version: i16) -> bool {
     framing_error(bytes, version).is_none()
 }
 
 /// Returns why [`is_single_batch`] does not hold.
-#[doc(hidden)]
 #[must_use]
 pub fn framing_error(bytes: &[u8], version: i16) -> Option<InvalidBatch> {
     only_batch(bytes, version).err()

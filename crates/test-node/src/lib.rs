@@ -1,6 +1,7 @@
 //! The broker under its tests and fuzz targets. It is apart from `ottla-fixtures`, so that a change to the
 //! broker does not rebuild the tests of the crates below it.
 
+#![allow(missing_docs, reason = "test support")]
 #![allow(
     clippy::panic,
     clippy::unwrap_used,
@@ -9,5 +10,4 @@
     reason = "test support: a wrong use should stop the test where it happens"
 )]
 
-#[doc(hidden)]
 pub mod node;

@@ -10,10 +10,8 @@
     reason = "test support: a wrong use should stop the test where it happens"
 )]
 
-#[doc(hidden)]
 pub mod bless;
 pub mod mem_disk;
-#[doc(hidden)]
 pub mod raw;
 mod released_fields;
 mod rng;
@@ -22,7 +20,6 @@ mod script;
 mod settings;
 
 pub use mem_disk::{Errno, Fault, MemDisk, OpKind, OpRecord};
-#[doc(hidden)]
 pub use released_fields::released_field;
 pub use rng::Rng;
 pub use scratch::scratch;

@@ -102,7 +102,6 @@ impl MemDisk {
     }
 
     /// Runs `action` before the next write to a file takes effect, as another thread would while the write blocks.
-    #[doc(hidden)]
     pub fn during_next_write(&self, action: impl FnOnce() + Send + 'static) {
         self.inner.lock().during_write = Some(Box::new(action));
     }
@@ -175,7 +174,6 @@ impl MemDisk {
     }
 
     /// Sets the result of [`Disk::volume_id`]. The disk that a crash leaves has none.
-    #[doc(hidden)]
     pub fn set_volume_id(&self, files: u64, mount: u64) {
         self.inner.lock().volume_id = Some(ottla_storage::VolumeId {
             files: files.to_string(),
@@ -184,7 +182,6 @@ impl MemDisk {
     }
 
     /// Makes [`Disk::looks_restored`] hold for every log until the next crash, as after `chown -R`.
-    #[doc(hidden)]
     pub fn change_file_times(&self) {
         self.inner.lock().looks_restored = true;
     }

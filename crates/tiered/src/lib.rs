@@ -9,7 +9,6 @@
 //! - `catalog`: stores topic definitions and offsets beside the segments, for a restore.
 //! - [`ObjectStore`]: the interface that the server and the simulation implement.
 
-#[doc(hidden)]
 pub mod catalog;
 mod evidence;
 #[cfg(test)]
@@ -25,7 +24,6 @@ mod problems;
 mod quota;
 pub mod reader;
 mod remote_log;
-#[doc(hidden)]
 pub mod restore;
 mod retention;
 mod scrub;
@@ -34,7 +32,6 @@ mod stats;
 mod store;
 #[cfg(test)]
 mod test_host;
-#[doc(hidden)]
 pub mod test_store;
 
 pub use job::RemoteJob;
@@ -44,6 +41,4 @@ pub use problems::{ProblemKind, Problems};
 pub use remote_log::{Located, RemoteLog};
 pub use segment::{MetadataEvent, RemoteSegment, SegmentState, SegmentUpdate};
 pub use stats::{PartitionStatus, RemoteStats, TopicStats};
-#[doc(hidden)]
-pub use store::StoreFingerprint;
-pub use store::{ObjectBody, ObjectStore, OnDone, StoreError, StoreErrorKind};
+pub use store::{ObjectBody, ObjectStore, OnDone, StoreError, StoreErrorKind, StoreFingerprint};

@@ -12,7 +12,6 @@ use ottla_runtime::Counter;
 
 /// A topic's traffic to and from remote storage on this broker.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct TopicStats {
     /// Bytes of segments that were copied.
     pub copy_bytes: Counter,
@@ -45,10 +44,8 @@ pub struct RemoteStats {
     /// Milliseconds for which the fetch quota delayed reads.
     pub fetch_throttle_ms: Counter,
     /// Completed rounds of the periodic tasks.
-    #[doc(hidden)]
     pub task_rounds: Counter,
     /// Completed rounds of the catalog writer, including those that failed.
-    #[doc(hidden)]
     pub catalog_rounds: Counter,
     /// Finished downloads.
     pub downloads: Counter,
@@ -78,7 +75,6 @@ impl RemoteStats {
 
 /// The state of a partition that this broker leads, as of its latest task.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PartitionStatus {
     /// The partition.
     pub name: PartitionName,

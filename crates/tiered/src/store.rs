@@ -26,14 +26,12 @@ pub trait ObjectStore: Send + Sync + 'static {
 
     /// Checks whether an object has at least `size` bytes, which must not be 0. It fails as [`Self::get`] does,
     /// also for a missing object.
-    #[doc(hidden)]
     fn has_bytes(&self, key: String, size: u64, then: OnDone<bool>) {
         let last = size.saturating_sub(1)..size;
         self.get(key, Some(last), Box::new(move |read| then(read.map(|byte| !byte.is_empty()))));
     }
 
     /// Identifies the store without I/O. A directory has no fingerprint unless the last [`Self::check`] has found it.
-    #[doc(hidden)]
     fn fingerprint(&self) -> Option<StoreFingerprint> {
         None
     }
@@ -77,7 +75,6 @@ pub trait ObjectBody: Send + Sync + 'static {
 
     /// Returns whether the content is in memory, so that [`Self::next_piece`] never blocks. Such an upload
     /// waits neither for those of segments nor for the rate limit.
-    #[doc(hidden)]
     fn is_in_memory(&self) -> bool {
         false
     }

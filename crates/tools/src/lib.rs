@@ -31,14 +31,12 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::CommandFactory;
-#[doc(hidden)]
 pub use ottla_health::version::set_commit;
 
 use crate::args::{Args, Command};
 use crate::failure::{Failure, Outcome, failed};
 
 /// Runs the command that the arguments of the process name.
-#[doc(hidden)]
 pub fn main() -> ExitCode {
     let started = Instant::now();
     failure::install_panic_hook();
@@ -63,7 +61,7 @@ fn run(command: Command, started: Instant) -> Outcome {
         Command::Start(args) => {
             failure::remove_panic_hook();
             let (launch, topics) = (args.launch(), args.initial_topics()?);
-            ottla_server::run_fixture(&args.prepare()?, &launch, args::fixture(), topics, started)
+            ottla_server::run(&args.prepare()?, &launch, args::fixture(), topics, started)
                 .map_err(failed)
         }
         Command::Container(command) => {

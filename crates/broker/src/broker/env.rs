@@ -68,19 +68,16 @@ pub trait Env: Send + Sync + 'static {
     }
 
     /// Like [`Env::disk_stall`], but without fsyncs, which rarely hold a partition's lock.
-    #[doc(hidden)]
     fn disk_pause(&self, _log_dir: &Path) -> Duration {
         Duration::ZERO
     }
 
     /// Whether a network thread has been blocked for several milliseconds. This must be cheap.
-    #[doc(hidden)]
     fn has_blocked_threads(&self) -> bool {
         false
     }
 
     /// See [`ottla_runtime::Runtime::may_write_inline`].
-    #[doc(hidden)]
     fn may_write_inline(&self, _log_dir: &Path) -> bool {
         true
     }

@@ -14,7 +14,7 @@ use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_replication::LocalLogs;
 use ottla_replication::partition::Directory;
 use ottla_rpc::{
-    Address, CallError, ControllerReply, ForwardedClient, RequestPurpose, Transport, broker_address,
+    Address, CallError, ControllerReply, ForwardedClient, TrafficClass, Transport, broker_address,
 };
 use ottla_runtime::wait::{Promise, Waiter};
 use ottla_security::{Ask, Operation, Resource};
@@ -91,7 +91,6 @@ impl Broker {
     }
 
     /// Returns the metrics of the log cleaner.
-    #[doc(hidden)]
     #[must_use]
     pub fn cleaner_status(&self) -> CleanerStatus {
         self.logs.cleaner.status()
@@ -122,7 +121,6 @@ impl Broker {
     }
 
     /// Whether the broker is fenced because of its disks, and rejects clients.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_withdrawn(&self) -> bool {
         self.lifecycle.is_withdrawn()
@@ -147,7 +145,6 @@ impl Broker {
 
     /// Sets whether the node is a test fixture, which spares clients their backoff when they first use a
     /// coordinator.
-    #[doc(hidden)]
     pub fn set_fixture(&self, is_fixture: bool) {
         self.client_state.is_fixture.store(is_fixture, Ordering::Relaxed);
     }
@@ -157,21 +154,18 @@ impl Broker {
     }
 
     /// Returns the CreateTopics entry with which this broker would auto-create a topic.
-    #[doc(hidden)]
     #[must_use]
     pub fn automatic_topic(&self, name: &str) -> CreatableTopic {
         automatic_topic(&self.cache, &name.into())
     }
 
     /// Sends CreateTopics to the active controller, as this node.
-    #[doc(hidden)]
     pub fn create_topics(&self, topics: Vec<CreatableTopic>) -> Arc<Promise<ControllerReply>> {
         let request = CreateTopicsRequest { topics, ..Default::default() };
         self.quorum.route_command(self.env().now(), ControllerCommand::CreateTopics(request))
     }
 
     /// Sets a dynamic default for all brokers, as this node.
-    #[doc(hidden)]
     pub fn set_cluster_config(&self, name: &str, value: &str) -> Arc<Promise<ControllerReply>> {
         self.quorum
             .route_command(self.env().now(), ControllerCommand::set_cluster_config(name, value))
@@ -190,7 +184,6 @@ impl Broker {
     }
 
     /// Whether a paused disk holds the partition's lock, so that a report on all partitions must omit it.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_paused(&self, partition: &crate::Partition) -> bool {
         let patience = ottla_replication::partition::PAUSE_PATIENCE;
@@ -198,7 +191,6 @@ impl Broker {
     }
 
     /// Returns the status of the share partitions that this broker leads, by group and topic.
-    #[doc(hidden)]
     #[must_use]
     pub fn share_queues(&self) -> BTreeMap<(String, String), crate::share::QueueStatus> {
         self.shares.queues(self.env().monotonic())
@@ -234,7 +226,6 @@ impl Broker {
     }
 
     /// Replaces the health issues of the schema registry with these messages, by subject.
-    #[doc(hidden)]
     pub fn report_schema_registry(&self, messages: BTreeMap<String, String>) {
         self.observability.health.replace_all(
             NodeCause::SchemaRegistry,
@@ -249,7 +240,6 @@ impl Broker {
     }
 
     /// Names the node's SASL listeners, so that it can report their PLAIN users when a password changes.
-    #[doc(hidden)]
     pub fn set_sasl_listeners(&self, listeners: &[(&str, &crate::security::Sasl)]) {
         self.client_state.security.set_listeners(listeners);
     }
@@ -261,14 +251,12 @@ impl Broker {
     }
 
     /// Whether the node's image has every change of ACLs and credentials from before the node started.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_current_metadata(&self) -> bool {
         self.client_state.security.is_current(&self.quorum, &self.image())
     }
 
     /// Whether no ACL can restrict a console user: it is a super user, or there is no authorizer.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_unrestricted(&self, client: &ForwardedClient) -> bool {
         self.client_state.security.is_unrestricted(&client.principal)
@@ -298,7 +286,7 @@ impl Broker {
         then: impl FnOnce(Result<Bytes, CallError>) + Send + 'static,
     ) {
         match client.envelope(self.node_id(), frame) {
-            Ok(frame) => self.send_to_node(to, frame, timeout, then),
+            Ok(frame) => self.send_to_node(TrafficClass::NodeQuery, to, frame, timeout, then),
             Err(error) => then(Err(CallError::NoAnswer(error.to_string()))),
         }
     }
@@ -312,7 +300,7 @@ impl Broker {
         timeout: Duration,
         then: impl FnOnce(Result<Bytes, CallError>) + Send + 'static,
     ) {
-        let route = RequestPurpose::ControllerQuery.into();
+        let route = TrafficClass::ControllerQuery.into();
         let then = Box::new(|(): &(), response| then(response));
         self.runtime.send(route, to, frame, timeout, then);
     }
@@ -320,19 +308,7 @@ impl Broker {
     /// Sends a size-prefixed request frame to an unfenced broker, authenticated as this node.
     pub fn send_to_node(
         &self,
-        to: BrokerId,
-        frame: Bytes,
-        timeout: Duration,
-        then: impl FnOnce(Result<Bytes, CallError>) + Send + 'static,
-    ) {
-        self.send_to_node_on(RequestPurpose::NodeQuery, to, frame, timeout, then);
-    }
-
-    /// Like [`Self::send_to_node`], on the purpose's own connection.
-    #[doc(hidden)]
-    pub fn send_to_node_on(
-        &self,
-        purpose: RequestPurpose,
+        class: TrafficClass,
         to: BrokerId,
         frame: Bytes,
         timeout: Duration,
@@ -344,6 +320,6 @@ impl Broker {
             return then(Err(CallError::Refused(format!("broker {to} is unavailable"))));
         };
         let then = Box::new(|(): &(), response| then(response));
-        self.runtime.send(purpose.into(), address, frame, timeout, then);
+        self.runtime.send(class.into(), address, frame, timeout, then);
     }
 }

@@ -124,7 +124,6 @@ pub struct Components<'a> {
 
 impl Broker {
     /// Returns the group coordinator, for metrics and the console.
-    #[doc(hidden)]
     #[must_use]
     pub fn group_coordinator(&self) -> &GroupCoordinator {
         self.coordinators.groups()

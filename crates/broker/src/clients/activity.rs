@@ -20,7 +20,6 @@ const OTHERS: &str = "(other closed connections)";
 
 /// The traffic of one user and client id on this node, in the last 15 to 20 seconds.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct ClientActivity {
     /// The authenticated principal.
     pub user: ByteString,

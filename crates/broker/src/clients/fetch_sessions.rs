@@ -17,11 +17,10 @@ use std::time::Duration;
 
 use bytestring::ByteString;
 use indexmap::IndexMap;
+use ottla_locks::Mutex;
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_replication::Pace;
-// Released signatures name this type. No job takes these locks, so the simulation need not schedule them.
-use parking_lot::Mutex;
 
 use self::changes::Changes;
 

@@ -19,7 +19,7 @@ use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_protocol::private_tags::{self, PrivateField};
 use ottla_replication::partition::PAUSE_PATIENCE;
 pub use ottla_replication::partition::PartitionId;
-use ottla_rpc::{CallError, RequestPurpose, Sender, broker_address};
+use ottla_rpc::{CallError, Sender, TrafficClass, broker_address};
 use ottla_runtime::wait::Promise;
 
 use crate::coordinator::share::SHARE_STATE_TOPIC;
@@ -52,7 +52,6 @@ pub type Found = BTreeMap<PartitionId, LeaderOffsets>;
 
 /// A partition's offsets on its leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LeaderOffsets {
     /// The log start offset.
     pub log_start: i64,
@@ -217,7 +216,7 @@ impl Lookup {
         let then =
             move |coordinators: &Coordinators, response| self.receive(coordinators, response);
         coordinators.call_address(
-            RequestPurpose::ShareLag,
+            TrafficClass::ShareLag,
             address,
             VERSION,
             &request,

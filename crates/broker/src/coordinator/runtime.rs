@@ -85,7 +85,6 @@ pub trait Coordinator: Machine + 'static {
 
     /// Logs the events of the last load, command or tick, whose records are replayed. Called under the shard's lock,
     /// which keeps a group's lines in order.
-    #[doc(hidden)]
     fn log_events(&mut self, _coordinators: &Coordinators) {}
 }
 
@@ -388,7 +387,6 @@ impl<M: Coordinator> CoordinatorRuntime<M> {
     }
 
     /// Like [`Self::inspect`], but omits the shards whose partition `is_skipped` selects.
-    #[doc(hidden)]
     pub fn inspect_unless<T>(
         &self,
         is_skipped: impl Fn(&Partition) -> bool,

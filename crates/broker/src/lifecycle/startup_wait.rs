@@ -9,7 +9,6 @@ use crate::quorum::Contact;
 
 /// The reason why a starting node makes no progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StartupWait {
     /// The reason without addresses, ids or error messages, which anyone may see.
     pub summary: &'static str,

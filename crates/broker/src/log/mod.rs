@@ -57,7 +57,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use self::tasks::DirectoryWork;
-#[doc(hidden)]
 pub use cleaner::{CleanerStatus, UncleanableLogs};
 pub use disk_usage::DiskUsage;
 pub use flusher::FLUSH_CHECK_MS;

@@ -26,7 +26,6 @@ const STEP_BYTES_MAX: u64 = 1 << 20;
 
 /// The scrubber's progress since startup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ScrubStatus {
     /// The bytes verified.
     pub bytes: u64,

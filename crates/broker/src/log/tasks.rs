@@ -27,7 +27,6 @@ use super::{DiskUsage, LogJob, LogManager};
 /// The jobs of one queue and sequence run one at a time, in the order of their submission. Different sequences
 /// may run in parallel. A log directory's number is its position in `Broker::directories`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum JobSequence {
     /// The jobs that belong to no other sequence of their queue.
     Node,
@@ -58,7 +57,6 @@ pub enum JobSequence {
     /// The backlog of the coordinator shard that a partition stores.
     Shard(PartitionId),
     /// The transaction markers of a partition.
-    #[doc(hidden)]
     Markers(PartitionId),
     /// The deferred metadata changes of the replicas in the log directory with this id.
     ReplicaChanges(Uuid),

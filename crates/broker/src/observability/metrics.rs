@@ -3,7 +3,6 @@
 use std::sync::OnceLock;
 
 use ottla_protocol::ApiKey;
-#[doc(hidden)]
 pub use ottla_replication::TopicCounts;
 pub use ottla_replication::partition::Traffic;
 pub use ottla_runtime::Counter;
@@ -43,7 +42,6 @@ macro_rules! counters {
 
         impl Metrics {
             /// Reads the counters that `counters!` declares.
-            #[doc(hidden)]
             #[must_use]
             pub fn declared_counters(&self) -> Vec<DeclaredCounter> {
                 vec![$(DeclaredCounter { name: $name, help: $help, value: self.$field.get() }),*]
@@ -52,7 +50,6 @@ macro_rules! counters {
     };
 }
 
-// Make a new counter `pub(crate)`: a `pub` field is a released interface.
 counters! {
     pub replication_bytes_out: "kafka_server_brokertopicmetrics_replicationbytesout_total"
         "Bytes of records that replicas fetched.";
@@ -67,12 +64,13 @@ counters! {
 }
 
 /// An unlabeled counter's declaration and current value.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct DeclaredCounter {
+    /// The metric's name.
     pub name: &'static str,
+    /// The metric's description.
     pub help: &'static str,
+    /// The count since the start.
     pub value: u64,
 }
 

@@ -9,7 +9,6 @@ pub mod health;
 pub mod histogram;
 pub(crate) mod loggers;
 pub mod metrics;
-#[doc(hidden)]
 pub mod names;
 mod replica_changes;
 

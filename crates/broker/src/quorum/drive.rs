@@ -415,7 +415,6 @@ impl MetadataQuorum {
     }
 
     /// Stops leading and voting, and makes the other voters elect a leader immediately.
-    #[doc(hidden)]
     pub fn begin_shutdown(&self) {
         let mut effects = Effects::default();
         let now = self.runtime.now();

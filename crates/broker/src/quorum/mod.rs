@@ -23,7 +23,6 @@ mod inspect;
 mod leader;
 mod open;
 mod pre_vote;
-#[doc(hidden)]
 pub mod recovery;
 mod requests;
 mod retention;

@@ -6,7 +6,6 @@ use super::{MetadataQuorum, State};
 
 /// Counters of the metadata log since startup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QuorumCounters {
     /// The metadata records that this node appended as the leader.
     pub appended_records: u64,
@@ -20,7 +19,6 @@ pub struct QuorumCounters {
 
 /// This node's Raft state and counters, for metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QuorumStats {
     /// `leader`, `follower`, `observer`, `candidate`, `voted` or `unattached`, as in Kafka's `current-state`.
     pub state: &'static str,

@@ -48,7 +48,6 @@ const DEFER_AFTER_FETCHES: u32 = 8;
 pub const INSIDE: u64 = 0;
 
 /// The principal of the node itself on an [`INSIDE`] connection. No ACL and no quota restricts it.
-#[doc(hidden)]
 pub const NODE_PRINCIPAL: &str = "Node:self";
 
 /// A response ready to be written: parts in order, the 4-byte frame size included.
@@ -202,7 +201,6 @@ impl Connection {
     }
 
     /// Returns the client's addresses and its current principal.
-    #[doc(hidden)]
     #[must_use]
     pub fn info(&self) -> &ConnectionInfo {
         &self.info
@@ -247,7 +245,6 @@ impl Connection {
 
     /// If the frame that begins with `head` is likely to wait for a slow log directory, returns the number of its part of
     /// the request memory. For a Produce request, that is the position of the directory.
-    #[doc(hidden)]
     #[must_use]
     pub fn slow_directory(&self, head: &[u8]) -> Option<usize> {
         let components = self.broker.components();
@@ -390,13 +387,11 @@ impl Connection {
     }
 
     /// Logs that the network layer has closed the connection, unless the connection itself asked for that.
-    #[doc(hidden)]
     pub fn log_network_close(&self, reason: &str) {
         self.log_close(Cause::Error(reason));
     }
 
     /// Like [`Connection::log_network_close`], for `connections.max.idle.ms`.
-    #[doc(hidden)]
     pub fn log_idle_close(&self, reason: &str) {
         self.log_close(Cause::Idle(reason));
     }
@@ -515,7 +510,6 @@ impl Connection {
     }
 
     /// Whether a request still awaits its response.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_pending_requests(&self) -> bool {
         !self.in_flight.is_empty() || self.queued_message.is_some()

@@ -29,7 +29,6 @@ pub(super) enum Cause<'a> {
 
 impl Broker {
     /// Logs a connection that was closed before its first request, for example in its TLS handshake.
-    #[doc(hidden)]
     pub fn log_rejected_connection(&self, peer: SocketAddr, listener: &str, reason: &str) {
         let (limits, now) = (self.components().cache.log_limits(), self.env().now().monotonic);
         let is_allowed = limits.allows(CLOSED, peer.ip(), now);

@@ -209,7 +209,6 @@ impl Sasl {
     }
 
     /// Whether the listener has a PLAIN password for `user`.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_plain_user(&self, user: &str) -> bool {
         self.users.contains_key(user)

@@ -313,9 +313,7 @@ impl SharePartitionManager {
         let ranges = source.remove_through(last);
         let counts = omitted.count_records(&ranges, result.is_ok());
         self.failures.add(&source.shared.key, counts, self.deps.runtime.monotonic());
-        if let Some(change) =
-            source.shared.update_records(|records| records.archive_ranges(&ranges))
-        {
+        if let Some(change) = source.shared.update_records(|records| records.archive(&ranges)) {
             drop(self.persist(&source.shared, change));
         }
         if source.remaining.is_empty() {

@@ -19,7 +19,6 @@ const QUEUES_MAX: usize = 2_000;
 
 /// The failures of a share partition, or their sum, while this broker has led it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FailureCounts {
     /// The records whose acquisition lock has expired.
     pub expired_locks: u64,

@@ -28,7 +28,6 @@ use bytestring::ByteString;
 pub use dead_letters::DeadLetterWork;
 use dead_letters::DeadLetterWriter;
 pub(crate) use dead_letters::denial_message;
-#[doc(hidden)]
 pub use failures::FailureCounts;
 use failures::Failures;
 use ottla_config::{GroupConfig, ShareRetryConfig, has_record_limit};
@@ -49,7 +48,6 @@ use ottla_tiered::reader::RemoteReader;
 pub(crate) use partition::{AcquireRequest, AcquiredBatches, SharedPartition};
 pub(crate) use sessions::{FINAL_EPOCH, INITIAL_EPOCH, Member, ShareSession, ShareSessions};
 pub(crate) use status::PartitionStatus;
-#[doc(hidden)]
 pub use status::QueueStatus;
 
 use crate::coordinator::Coordinators;

@@ -19,7 +19,6 @@ pub(crate) struct PartitionStatus {
 
 /// The sums over those of a topic's partitions that this broker leads, for one share group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QueueStatus {
     /// The records that members hold.
     pub acquired: i64,

@@ -17,7 +17,7 @@ use ottla_test_node::node::{DIR, Node, formatted, formatted_with};
 pub(crate) const TOPIC: i8 = 2;
 pub(crate) const BROKER: i8 = 4;
 
-/// A partition's settings, converted to the released types.
+/// A partition's settings.
 struct Running {
     topic: Arc<TopicSettings>,
     log: LogSettings,

@@ -272,7 +272,6 @@ impl Cluster {
     }
 
     /// Fails as [`Self::incremental_alter_configs`] would, but changes nothing.
-    #[doc(hidden)]
     pub async fn validate_config_changes(
         &mut self,
         resource: &ConfigResource,

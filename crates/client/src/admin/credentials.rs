@@ -41,7 +41,6 @@ pub struct UserCredentials {
 impl Cluster {
     /// Asks all nodes for the credentials of a user. Needs Alter on the cluster. A node that fails counts as
     /// unchecked, so that it cannot prevent a revocation.
-    #[doc(hidden)]
     pub async fn find_credentials(&mut self, user: &str) -> UserCredentials {
         let users = Some(vec![UserName { name: user.into(), ..Default::default() }]);
         let mut request = DescribeUserScramCredentialsRequest { users, ..Default::default() };

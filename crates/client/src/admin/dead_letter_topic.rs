@@ -35,7 +35,6 @@ impl Rules {
     }
 }
 
-#[doc(hidden)]
 impl Cluster {
     /// Returns why failed records would not reach the topic `name`. Fails if the user may not find that out.
     pub async fn dead_letter_topic_problem(&mut self, name: &str) -> Outcome<Option<String>> {

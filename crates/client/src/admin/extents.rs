@@ -21,7 +21,6 @@ const ATTEMPTS_MAX: usize = 5;
 
 /// The offsets and size of a leader's log; `None` is unknown.
 #[derive(Debug, Default, Clone, Copy)]
-#[non_exhaustive]
 pub struct Extent {
     /// The log start offset.
     pub start: Option<i64>,
@@ -43,7 +42,6 @@ impl Extent {
 
 impl Cluster {
     /// Queries the leaders concurrently, each for at most `limit`. The sizes need Describe on the cluster.
-    #[doc(hidden)]
     pub async fn probe_extents(
         &self,
         topics: &[MetadataResponseTopic],

@@ -9,7 +9,6 @@ use crate::{Cluster, Coordinator, RETRY_PAUSE, is_retriable};
 
 /// The groups that could be listed, and the reasons why others may be missing.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct GroupListing {
     /// The groups, sorted by id.
     pub groups: Vec<ListedGroup>,

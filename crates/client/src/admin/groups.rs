@@ -264,7 +264,6 @@ impl Cluster {
 
     /// Like [`Self::alter_consumer_group_offsets`], for offsets that expire after `retention` instead of
     /// `offsets.retention.minutes`.
-    #[doc(hidden)]
     pub async fn commit_offsets_for(
         &mut self,
         group: &str,

@@ -21,7 +21,6 @@ pub(super) const TAGGED_FIELDS_FROM: i16 = 2;
 
 /// A broker's report on its own health.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct BrokerHealth {
     /// The log directories.
     pub directories: Vec<LogDir>,
@@ -30,10 +29,8 @@ pub struct BrokerHealth {
     /// The node's health report; `None` from Apache Kafka and older releases.
     pub report: Option<WireReport>,
     /// The versions of the node and of the voters.
-    #[doc(hidden)]
     pub versions: NodeVersions,
     /// The log directories that accept no new replicas (KIP-1066).
-    #[doc(hidden)]
     pub cordoned: Vec<String>,
 }
 
@@ -93,7 +90,6 @@ pub fn report_in(fields: &UnknownTaggedFields) -> Option<WireReport> {
 }
 
 /// Extracts the versions that accompany the health report of a response.
-#[doc(hidden)]
 pub fn versions_in(fields: &UnknownTaggedFields) -> NodeVersions {
     let field = fields.as_slice().iter().find(|field| field.tag == REPORT_TAG);
     field.map(|field| NodeVersions::decode(&field.data)).unwrap_or_default()

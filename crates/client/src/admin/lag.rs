@@ -12,7 +12,6 @@ use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_at_
 
 /// A group's progress in all its partitions.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct GroupLag {
     /// Every partition that has a committed offset or is assigned to a member.
     pub partitions: Vec<PartitionLag>,
@@ -76,7 +75,6 @@ impl Cluster {
     }
 
     /// Like [`Self::measure_group_lag`], but without the end offsets, so it needs only the coordinator.
-    #[doc(hidden)]
     pub async fn group_positions(&mut self, group: &Group) -> Outcome<GroupLag> {
         let mut rows: BTreeMap<TopicPartition, PartitionLag> = BTreeMap::new();
         let mut unknown = BTreeMap::new();

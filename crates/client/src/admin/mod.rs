@@ -10,18 +10,14 @@
 pub mod acls;
 pub mod cluster;
 pub mod configs;
-#[doc(hidden)]
 pub mod credentials;
-#[doc(hidden)]
 pub mod dead_letter_topic;
 pub mod delegation_tokens;
-#[doc(hidden)]
 pub mod extents;
 pub mod group_listing;
 pub mod groups;
 pub mod health;
 pub mod lag;
-#[doc(hidden)]
 pub mod lag_causes;
 pub mod log_dirs;
 pub mod offsets;
@@ -32,19 +28,15 @@ pub mod quotas;
 pub mod reassignments;
 pub mod reset;
 pub mod share_and_streams;
-#[doc(hidden)]
 pub mod share_deliveries;
 pub mod share_offsets;
-#[doc(hidden)]
 pub mod share_reset;
 pub mod share_state;
-#[doc(hidden)]
 pub mod share_waiting;
 pub mod throttles;
 pub mod tiering;
 pub mod topics;
 pub mod transactions;
 pub mod users;
-#[doc(hidden)]
 pub mod validate;
 mod visibility;

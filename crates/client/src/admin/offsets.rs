@@ -55,7 +55,6 @@ pub enum IsolationLevel {
 type PartitionResult = (TopicPartition, i16, Option<i64>);
 
 /// The results of an offset lookup.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct OffsetListing {
     /// The offsets, as [`Cluster::list_offsets`] returns them.
@@ -93,7 +92,6 @@ impl Cluster {
     }
 
     /// Like [`Self::list_offsets_partial`], but keeps the other leaders' offsets if one is unreachable.
-    #[doc(hidden)]
     pub async fn list_available_offsets(
         &mut self,
         wanted: &[(TopicPartition, OffsetSpec)],
@@ -149,7 +147,6 @@ impl Cluster {
     }
 
     /// Returns the offset at which a leader epoch ends in the leader's log; `None` if the log skips that epoch.
-    #[doc(hidden)]
     pub async fn end_of_epoch(
         &mut self,
         partition: &TopicPartition,

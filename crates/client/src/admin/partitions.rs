@@ -50,7 +50,6 @@ impl Cluster {
     }
 
     /// Fails as [`Self::create_partitions`] would, but changes nothing.
-    #[doc(hidden)]
     pub async fn validate_partitions(&mut self, topic: &str, count: i32) -> Outcome {
         self.send_partitions(topic, count, None, true).await
     }

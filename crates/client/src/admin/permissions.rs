@@ -22,7 +22,6 @@ const UNUSED_TOPIC_ID: Uuid = Uuid::from_u128(u128::MAX);
 
 impl Cluster {
     /// Whether the user is known to lack a permission on the cluster.
-    #[doc(hidden)]
     pub async fn is_denied_on_cluster(&mut self, operation: Operation) -> Outcome<bool> {
         if !self.supports::<DescribeClusterRequest>().await {
             return Ok(false);
@@ -37,7 +36,6 @@ impl Cluster {
     }
 
     /// Fails a dry run if the user is known to lack a permission on the cluster.
-    #[doc(hidden)]
     pub async fn require_on_cluster(&mut self, operation: Operation) -> Outcome {
         if self.is_denied_on_cluster(operation).await? {
             Err(Failure::Failed(format!(
@@ -50,7 +48,6 @@ impl Cluster {
     }
 
     /// Whether a broker is known to have `delete.topic.enable=false`. Needs no permission.
-    #[doc(hidden)]
     pub async fn is_topic_deletion_disabled(&mut self, broker: i32) -> Outcome<bool> {
         // Prefer the configuration, because an administrator's DeleteTopics reaches the audit log.
         if !self.is_denied_on_cluster(Operation::DescribeConfigs).await? {
@@ -76,7 +73,6 @@ impl Cluster {
     }
 
     /// Whether the user may describe a group, but is known to lack another permission on it.
-    #[doc(hidden)]
     pub async fn is_denied_on_group(&mut self, group: &str, operation: Operation) -> Outcome<bool> {
         let request = DescribeGroupsRequest {
             groups: vec![group.into()],
@@ -94,7 +90,6 @@ impl Cluster {
     }
 
     /// Those of the topics that the user may describe, but on which the user is known to lack another permission.
-    #[doc(hidden)]
     pub async fn denied_topics(
         &mut self,
         topics: &[String],

@@ -19,7 +19,6 @@ use crate::{Cluster, TopicPartition};
 
 /// The deliveries in one partition. The counts of failures begin when its leader starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Deliveries {
     /// The records that members hold.
     pub in_flight: i64,
@@ -55,7 +54,6 @@ impl Deliveries {
     }
 }
 
-#[doc(hidden)]
 impl Cluster {
     /// Adds the reports of the leaders of a share group's partitions to the maps, which keep them if the caller cancels
     /// the lookup.

@@ -15,7 +15,6 @@ use crate::{Cluster, TopicPartition};
 
 /// One partition's state, as a share group's coordinator reports it.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct SharePartitionState {
     /// The share-partition start offset; `None` until a member fetches from the partition.
     pub start: Option<i64>,

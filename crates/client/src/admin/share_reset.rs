@@ -38,7 +38,6 @@ impl Progress {
 
 impl OffsetReset {
     /// Like [`Self::note`], and also says how many finished tasks the reset repeats.
-    #[doc(hidden)]
     #[must_use]
     pub fn note_with(&self, repeated: Option<&i64>) -> Option<String> {
         let Some(count) = repeated.filter(|count| **count > 0) else { return self.note() };
@@ -47,7 +46,6 @@ impl OffsetReset {
     }
 }
 
-#[doc(hidden)]
 impl Cluster {
     /// Returns the offset of a share group's first unfinished record in each of the `partitions`.
     ///

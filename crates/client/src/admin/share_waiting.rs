@@ -5,10 +5,7 @@ use std::collections::BTreeMap;
 use ottla_protocol::codec::UnknownTaggedFields;
 use ottla_protocol::private_tags::{PrivateField, WaitingRecords};
 
-use super::groups::Group;
-use super::lag::PartitionLag;
 use super::lag_causes::{LagCause, RecordPosition};
-use crate::failure::Outcome;
 use crate::time::show_duration;
 use crate::{Cluster, TopicPartition};
 
@@ -36,17 +33,7 @@ impl Waiting {
     }
 }
 
-impl Cluster {
-    /// Like [`Self::find_deliveries`], for only the waiting records.
-    pub async fn find_waiting_records(
-        &mut self,
-        group: &Group,
-        rows: &[&PartitionLag],
-        found: &mut WaitingByPartition,
-    ) -> Outcome {
-        self.find_deliveries(group, rows, found, &mut BTreeMap::new()).await
-    }
-}
+impl Cluster {}
 
 /// Describes the waiting records as a cause of lag, if there are any.
 pub(super) fn backoff_cause(found: &WaitingByPartition) -> Option<LagCause> {

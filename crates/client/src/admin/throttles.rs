@@ -32,7 +32,6 @@ const SUBTRACT: i8 = 3;
 /// A change to one of a topic's [`REPLICA_KEYS`]. The controller applies it to the current list, so it keeps
 /// the entries that others add at the same time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ListEdit {
     /// Adds these `partition:broker` entries.
     Append(BTreeSet<String>),

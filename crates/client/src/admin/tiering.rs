@@ -15,7 +15,6 @@ use crate::{Cluster, TopicPartition};
 
 /// A partition's size in each tier.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Tiers {
     /// The size of the broker's local log.
     pub local_bytes: u64,
@@ -25,7 +24,6 @@ pub struct Tiers {
 
 /// A leader's view of a partition's remote segments, up to `remote.log.manager.task.interval.ms` old.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RemoteStatus {
     /// The first offset on the local disk.
     pub local_start_offset: i64,

@@ -77,7 +77,6 @@ impl Cluster {
     ///
     /// # Errors
     /// The request got no response. A rejection is in the result.
-    #[doc(hidden)]
     pub async fn create_topic_within_quota(
         &mut self,
         topic: &NewTopic<'_>,
@@ -146,7 +145,6 @@ impl Cluster {
     }
 
     /// Returns `_schemas` and, if the user may look them up, the other topics that the built-in registry has used.
-    #[doc(hidden)]
     pub async fn registry_topics(&mut self) -> Outcome<Vec<String>> {
         let mut topics = vec!["_schemas".to_owned()];
         if self.is_denied_on_cluster(Operation::DescribeConfigs).await? {

@@ -111,7 +111,6 @@ impl Cluster {
     }
 
     /// Like [`Self::describe_producers`], but leaves `transaction` empty, and so needs no coordinator.
-    #[doc(hidden)]
     pub async fn producer_states(
         &mut self,
         partitions: &[TopicPartition],
@@ -163,7 +162,6 @@ impl Cluster {
     }
 
     /// Adds the coordinator's state to each producer that has an open transaction.
-    #[doc(hidden)]
     pub async fn resolve_transactions(&mut self, found: &mut [ActiveProducer]) -> Outcome {
         let open = |found: &ActiveProducer| found.producer.current_txn_start_offset >= 0;
         let ids: BTreeSet<i64> =

@@ -78,21 +78,18 @@ impl Access {
     }
 
     /// Sets the `client.id` of all requests.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_client_id(self, id: Option<&str>) -> Self {
         Self { client_id: id.map(str::to_owned), ..self }
     }
 
     /// Sets the time limit of one attempt.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_request_timeout(self, request_timeout: Option<std::time::Duration>) -> Self {
         Self { request_timeout, ..self }
     }
 
     /// Sets the option that error messages name for the client configuration.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_config_option(self, config_option: Option<&'static str>) -> Self {
         Self { config_option, ..self }
@@ -109,7 +106,6 @@ impl Access {
     }
 
     /// Whether the login uses SCRAM, which never sends the password.
-    #[doc(hidden)]
     pub fn uses_scram(&self) -> bool {
         self.login.as_ref().is_some_and(|login| matches!(login.mechanism, Mechanism::Scram(_)))
     }
@@ -118,7 +114,6 @@ impl Access {
     ///
     /// # Errors
     /// The token cannot be fetched.
-    #[doc(hidden)]
     pub async fn http_login(&self) -> Outcome<Option<String>> {
         let Some(login) = self.login.as_ref().filter(|login| login.mechanism != Mechanism::Gssapi)
         else {

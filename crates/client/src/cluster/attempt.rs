@@ -95,7 +95,6 @@ impl Cluster {
     }
 
     /// Returns a client of the same cluster without connections, for calls that run beside this one's.
-    #[doc(hidden)]
     #[must_use]
     pub fn fork(&self) -> Self {
         Self {
@@ -115,7 +114,6 @@ impl Cluster {
     }
 
     /// Sends the requests that any broker can serve to the next one in a fixed cycle.
-    #[doc(hidden)]
     pub fn use_next_broker(&mut self) {
         self.bootstrap = self.next_broker().unwrap_or(&self.bootstrap).clone();
     }

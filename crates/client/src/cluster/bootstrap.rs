@@ -49,7 +49,6 @@ impl Cluster {
 
     /// Like [`Self::connect`], but retries for up to `wait`, also while a host name does not resolve. Passes the
     /// failure of the first round to `on_wait`.
-    #[doc(hidden)]
     pub async fn connect_within(
         target: Target,
         wait: Duration,

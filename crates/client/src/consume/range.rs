@@ -69,7 +69,6 @@ impl RangeReader {
     }
 
     /// The transactional batches and the markers that the last part has passed.
-    #[doc(hidden)]
     pub fn transactional_batches(&self) -> &[BatchHeader] {
         &self.transactional_batches
     }

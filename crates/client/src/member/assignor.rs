@@ -6,7 +6,6 @@ use crate::TopicPartition;
 
 /// A value of `partition.assignment.strategy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Assignor {
     /// Splits each topic into equal ranges.
     Range,

@@ -9,7 +9,6 @@ use crate::murmur2::partition_of;
 
 /// How the producer partitions records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Partitioner {
     /// By the key's hash; records without a key go to the sticky partition.
     KeyHash,

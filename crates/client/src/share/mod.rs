@@ -52,7 +52,6 @@ pub enum AcknowledgeType {
 
 /// A record that this member has acquired.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Delivery<'a> {
     /// The record's partition.
     pub partition: &'a TopicPartition,
@@ -85,7 +84,6 @@ pub trait ShareSink {
 
 /// The settings of a share consumer.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct ShareSettings {
     /// The `group.id`.
     pub group: String,

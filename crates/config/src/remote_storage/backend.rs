@@ -42,8 +42,10 @@ pub struct S3Config {
     pub credentials_file: Option<PathBuf>,
     /// The storage class of uploads, such as `STANDARD_IA`; `None` is the bucket's default.
     pub storage_class: Option<String>,
-    /// Whether uploads carry a checksum that the server verifies.
-    pub checksum: bool,
+    /// The provider class of the AWS SDK, which selects the source of the credentials.
+    pub credentials_provider: Option<String>,
+    /// Whether uploads carry a checksum that the server verifies; `None` sends one if the bucket requires it.
+    pub checksum: Option<bool>,
     /// Whether any TLS certificate is accepted.
     pub allow_invalid_certificates: bool,
     /// Replaces the URL of the instance metadata service.

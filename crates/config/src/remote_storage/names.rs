@@ -227,6 +227,7 @@ impl<'a> PluginNames<'a> {
     pub(crate) fn warnings(&self) -> Vec<Warning> {
         let (is_used, store) = (self.is_used(), self.store());
         let mut warnings = Vec::new();
+        let mut unknown = Vec::new();
         let mut idle = Vec::new();
         for name in self.settings.keys() {
             match self.classify(name) {
@@ -237,7 +238,8 @@ impl<'a> PluginNames<'a> {
                     idle.push(name.as_str());
                 }
                 Some(Use::Unknown) => {
-                    warnings.push(format!("{name} is not a tiered storage setting; ignored"));
+                    let message = format!("{name} is not a tiered storage setting; ignored");
+                    unknown.push(Warning::unknown_key(message));
                 }
                 Some(Use::Read | Use::ReadFor(_) | Use::Rejected(_)) => {}
             }
@@ -255,7 +257,7 @@ impl<'a> PluginNames<'a> {
                 "{URL} has no effect because remote.log.storage.system.enable is false"
             ));
         }
-        warnings.into_iter().map(Warning).collect()
+        unknown.into_iter().chain(warnings.into_iter().map(Warning::new)).collect()
     }
 
     pub(super) fn classify(&self, name: &str) -> Option<Use> {

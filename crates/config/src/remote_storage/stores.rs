@@ -129,7 +129,8 @@ fn s3(plugin: &Plugin<'_>) -> Result<S3Config, ConfigError> {
         session_token: plugin.secret(AWS_SESSION_TOKEN)?,
         credentials_file: plugin.text(FILE).map(PathBuf::from),
         storage_class: storage_class.map(str::to_owned),
-        checksum: plugin.flag("storage.aws.checksum.check.enabled")?.unwrap_or(false),
+        checksum: plugin.flag("storage.aws.checksum.check.enabled")?,
+        credentials_provider: plugin.text(AWS_PROVIDER).map(str::to_owned),
         allow_invalid_certificates: checks_certificates == Some(false),
         ..S3Config::default()
     })

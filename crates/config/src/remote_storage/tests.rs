@@ -133,6 +133,7 @@ fn the_plugins_settings_are_honoured_under_any_prefix() {
         assert_eq!(started.warnings, "");
         let got = started.remote.unwrap();
         let want = S3Config {
+            credentials_provider: None,
             bucket: "b".into(),
             region: Some("r".into()),
             endpoint: Some("http://127.0.0.1:9".into()),
@@ -142,7 +143,7 @@ fn the_plugins_settings_are_honoured_under_any_prefix() {
             session_token: Some("t".into()),
             credentials_file: None,
             storage_class: Some("STANDARD_IA".into()),
-            checksum: true,
+            checksum: Some(true),
             allow_invalid_certificates: true,
             metadata_endpoint: Some("http://127.0.0.1:8".into()),
         };

@@ -359,7 +359,7 @@ fn a_value_without_the_intended_effect_starts_with_a_warning() {
     ] {
         let (_, got) = BrokerConfig::load(Some(&format!("{BASE}{lines}")), &[]).unwrap();
         assert_eq!(got.len(), usize::from(want.is_some()), "{lines}: {got:?}");
-        assert!(want.is_none_or(|want| got[0].0.contains(want)), "{lines}: {got:?}");
+        assert!(want.is_none_or(|want| got[0].message.contains(want)), "{lines}: {got:?}");
     }
 }
 

@@ -60,7 +60,7 @@ pub(super) async fn find(
         }),
     };
     kafka
-        .find_lag_causes_with(group, rows, observed, deliveries, OPTIONAL_TIMEOUT)
+        .find_lag_causes(group, rows, observed, deliveries, OPTIONAL_TIMEOUT)
         .await
         .into_iter()
         .map(convert)

@@ -78,7 +78,7 @@ impl Deref for GroupReport {
 /// for a few seconds.
 pub(crate) fn collect(broker: &Broker, host: &dyn Host) -> Vec<GroupReport> {
     let unshared = LagCache::default();
-    let lags = host.lag_cache().unwrap_or(&unshared).measure_all(broker, Detail::Records);
+    let lags = host.lag_cache().unwrap_or(&unshared).measure(broker, Detail::Records);
     let uncommitted: BTreeMap<_, _> =
         lags.uncommitted.iter().map(|group| (&*group.summary.id, group)).collect();
     let report =

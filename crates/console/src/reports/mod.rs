@@ -48,14 +48,12 @@ pub trait Host: Send + Sync + 'static {
     }
 
     /// The node's built-in schema registry, if it runs.
-    #[doc(hidden)]
     fn schema_registry(&self) -> Option<Box<dyn ottla_schema::records::Source>> {
         None
     }
 
     /// Sends a request to the built-in schema registry in a user's name, and blocks for the response body, or
     /// the status and message of an error. `None` if the registry does not run.
-    #[doc(hidden)]
     fn call_registry(
         &self,
         _client: &ForwardedClient,

@@ -50,7 +50,6 @@ impl TopicFilter {
     }
 
     /// Names the ACLs that the filter applies. They can be older than those of the shard's image.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_acls(self, revision: Revision) -> Self {
         Self { acls: Some(revision), ..self }

@@ -15,11 +15,9 @@ pub use batch::{DeliveryState, StateBatch};
 pub use group::ShareGroupState;
 pub(crate) use group::{ShareGroup, ShareGroupChange, describe_error, share_group_change};
 pub use partition::{
-    Acknowledge, Acquire, AcquireMode, Acquired, DeadLetters, RetryBackoff, ShareChange,
-    ShareLimits, SharePartition, WaitingRecords,
+    Acknowledge, Acquire, AcquireMode, Acquired, Acquisition, DeadLetters, DeliveryFailures,
+    RetryBackoff, ShareChange, ShareLimits, SharePartition, UnfinishedRecords, WaitingRecords,
 };
-#[doc(hidden)]
-pub use partition::{Acquisition, DeliveryFailures, UnfinishedRecords};
 pub use state::{
     ShareCoordinatorAction, ShareCoordinatorConfig, ShareCoordinatorShard, ShareKey, ShareState,
     ShareStateOperation, ShareStateRequest,

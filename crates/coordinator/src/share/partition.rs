@@ -220,7 +220,6 @@ impl SharePartition {
 
     /// The exclusive end offset of the in-flight records. No record at or above this offset has
     /// been delivered.
-    #[doc(hidden)]
     #[must_use]
     pub fn end(&self) -> i64 {
         self.end
@@ -386,15 +385,9 @@ impl SharePartition {
         letters.collect()
     }
 
-    /// Moves the Archiving records in `first..=last` to Archived. Call this after their write to
+    /// Moves the Archiving records in these offset ranges to Archived. Call this after their write to
     /// the dead-letter topic has succeeded or has been abandoned.
-    pub fn archive(&mut self, first: i64, last: i64) -> Option<ShareChange> {
-        self.archive_ranges(&[(first, last)])
-    }
-
-    /// Like [`Self::archive`], for several offset ranges in one change.
-    #[doc(hidden)]
-    pub fn archive_ranges(&mut self, ranges: &[(i64, i64)]) -> Option<ShareChange> {
+    pub fn archive(&mut self, ranges: &[(i64, i64)]) -> Option<ShareChange> {
         let mut change = self.begin_change();
         for (first, last) in ranges {
             self.archive_in_state(*first, *last, DeliveryState::Archiving, &mut change);

@@ -52,7 +52,6 @@ impl TransactionFilter {
     }
 
     /// Removes the pattern and returns it as a predicate on ids, so that it can run without a shard's lock.
-    #[doc(hidden)]
     pub fn take_pattern(&mut self) -> impl Fn(&str) -> bool + Send + use<> {
         let pattern = self.pattern.take();
         move |id| pattern.as_ref().is_none_or(|pattern| pattern.is_match(id))

@@ -30,7 +30,6 @@ pub(crate) enum Timer {
 
 /// A transaction that the coordinator aborted because it exceeded its timeout.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TimedOut {
     /// The producer's `transactional.id`.
     pub transactional_id: ByteString,

@@ -203,7 +203,7 @@ fn every_record_has_one_owner_and_reaches_a_terminal_state() {
             disk.persist(change.take());
             if rng.chance(1, 3) && !disk.letters.is_empty() {
                 let DeadLetters { first, last, .. } = disk.letters.remove(0);
-                let change = p.archive(first, last);
+                let change = p.archive(&[(first, last)]);
                 disk.persist(change);
                 for record in &mut records[first as usize..=last as usize] {
                     assert!(record.failed, "seed {seed}: {first} to {last}");

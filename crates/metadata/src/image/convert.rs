@@ -236,7 +236,6 @@ impl ConfigResource {
     /// Builds the ConfigRecord that sets a config of this resource, or deletes it if `value` is
     /// `None`.
     #[must_use]
-    #[doc(hidden)]
     pub fn config_record(&self, key: &str, value: Option<&str>) -> VersionedRecord {
         VersionedRecord::v0(m::ConfigRecord {
             resource_type: self.kind,

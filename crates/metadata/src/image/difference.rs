@@ -31,7 +31,6 @@ pub struct MetadataDelta {
 impl Image {
     /// Computes the changes from `before` to this image.
     #[must_use]
-    #[doc(hidden)]
     pub fn delta_from(&self, before: &Self) -> MetadataDelta {
         let mut found = MetadataDelta {
             topics: changed(&before.topics, &self.topics).copied().collect(),

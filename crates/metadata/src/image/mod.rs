@@ -244,7 +244,6 @@ impl Image {
     }
 
     /// Whether a broker other than `id` is unfenced and not in controlled shutdown.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_active_broker_besides(&self, id: BrokerId) -> bool {
         self.brokers().any(|broker| broker.id != id && broker.is_active())
@@ -334,7 +333,6 @@ impl Image {
     }
 
     /// Whether the image holds a cluster's metadata. Until then, its defaults say nothing about the cluster.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_loaded(&self) -> bool {
         !self.features.is_empty()

@@ -75,7 +75,6 @@ impl Image {
     /// # Errors
     ///
     /// Fails if the record is inconsistent with the image, which then stays unchanged.
-    #[doc(hidden)]
     pub fn replay(&mut self, record: &MetadataRecord) -> Result<(), ReplayError> {
         use MetadataRecord as R;
         match record {

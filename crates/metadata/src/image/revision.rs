@@ -10,7 +10,6 @@ use super::difference::changed;
 
 /// The identity of one state of a part of the metadata. Unlike a counter, it also differs between images that
 /// come from different snapshots. `==` ignores it, so that images compare by their content.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Revision(Arc<()>);
 
@@ -23,7 +22,6 @@ impl Revision {
 }
 
 /// The topic names of an image. They share its memory, but do not keep its partitions alive.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct TopicNames(OrdMap<Arc<str>, Uuid>);
 
@@ -41,35 +39,30 @@ impl Image {
     }
 
     /// Changes with the topics, their partitions and their replica assignments, but not with leaders or ISRs.
-    #[doc(hidden)]
     #[must_use]
     pub fn placement_revision(&self) -> &Revision {
         &self.placement_revision
     }
 
     /// Changes with the ACLs.
-    #[doc(hidden)]
     #[must_use]
     pub fn acl_revision(&self) -> &Revision {
         &self.acl_revision
     }
 
     /// Returns the current topic names, for a later comparison.
-    #[doc(hidden)]
     #[must_use]
     pub fn topic_names(&self) -> TopicNames {
         TopicNames(self.topic_ids.clone())
     }
 
     /// Whether no topic was created or deleted since `before`. False after a snapshot was loaded.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_topic_names(&self, before: &TopicNames) -> bool {
         self.topic_ids.ptr_eq(&before.0)
     }
 
     /// Returns the names of the topics that were created or deleted since `before`.
-    #[doc(hidden)]
     pub fn topic_names_changed<'a>(
         &'a self,
         before: &'a TopicNames,

@@ -104,7 +104,6 @@ impl PartitionImage {
     }
 
     /// The last leader of a leaderless partition, unless that replica is known to have lost its log.
-    #[doc(hidden)]
     #[must_use]
     pub fn last_leader(&self) -> Option<BrokerId> {
         match (self.isr.as_slice(), self.last_known_elr.as_slice()) {

@@ -37,7 +37,6 @@ impl ListenerTls {
     }
 
     /// The configuration for the next handshake.
-    #[doc(hidden)]
     #[must_use]
     pub fn current(&self) -> Arc<ServerConfig> {
         self.0.load_full()

@@ -1,17 +1,11 @@
-//! The environment variables and additional settings of a store's client.
+//! The environment variables of a store's client.
 
 use std::collections::BTreeMap;
-
-use ottla_config::BrokerConfig;
 
 #[derive(Default)]
 pub(crate) struct Environment {
     /// The environment variables that are not empty.
     pub(crate) variables: BTreeMap<String, String>,
-    /// The configured provider class of the AWS SDK.
-    pub(crate) aws_provider: Option<String>,
-    /// Whether the setting for checksums is explicit.
-    pub(crate) is_checksum_set: bool,
 }
 
 impl Environment {
@@ -19,21 +13,7 @@ impl Environment {
         let variables = std::env::vars_os().filter(|(_, value)| !value.is_empty()).filter_map(
             |(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)),
         );
-        Self { variables: variables.collect(), ..Self::default() }
-    }
-
-    /// Adds the settings for which the released `S3Config` has no field.
-    pub(crate) fn with_settings(self, broker: &BrokerConfig) -> Self {
-        let names = broker.remote_plugin_settings();
-        let text = |key: &str| {
-            let name = names.iter().find(|name| name.ends_with(key))?;
-            broker.text(name).map(str::trim).filter(|text| !text.is_empty())
-        };
-        Self {
-            aws_provider: text("storage.aws.credentials.provider.class").map(str::to_owned),
-            is_checksum_set: text("storage.aws.checksum.check.enabled").is_some(),
-            ..self
-        }
+        Self { variables: variables.collect() }
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&str> {

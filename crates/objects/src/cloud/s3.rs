@@ -47,25 +47,25 @@ pub(crate) fn client(
         .with_region(region)
         .with_config(Key::StsEndpoint, service_url("sts", region))
         // TLS already protects the body, and hashing it is most of an upload's CPU time.
-        .with_unsigned_payload(url.starts_with("https://") && !s3.checksum)
+        .with_unsigned_payload(url.starts_with("https://") && s3.checksum != Some(true))
         .with_endpoint(&url)
         .with_virtual_hosted_style_request(is_virtual_hosted)
         // Not every compatible store implements DeleteObjects.
         .with_disable_bulk_delete(true)
         .with_retry(retry_config(config))
         .with_http_connector(transport.clone());
-    if s3.checksum {
+    if s3.checksum == Some(true) {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
     let (credentials, is_instance) = if let Some(provider) = configured {
         (provider, false)
     } else {
-        let source = Source::select(environment)?;
+        let source = Source::select(s3.credentials_provider.as_deref(), environment)?;
         (source.provider(builder.clone(), s3, environment, &transport)?, source == Source::Instance)
     };
     let builder = builder.with_credentials(credentials);
     let client = builder.clone().build().map_err(|error| error.to_string())?;
-    let with_checksums: Option<Arc<dyn Api>> = if s3.checksum || environment.is_checksum_set {
+    let with_checksums: Option<Arc<dyn Api>> = if s3.checksum.is_some() {
         None
     } else {
         let builder =

@@ -1,6 +1,6 @@
 //! Buckets with Object Lock, storage classes and missing permissions, and their diagnosis.
 
-use ottla_config::{Backend, BrokerConfig, S3Config};
+use ottla_config::{Backend, S3Config};
 
 use super::cloud::{config, environment, gcs, multipart, open, pieces, s3};
 use super::mock::{Holds, Mock, Request, conditional, error, response};
@@ -65,9 +65,10 @@ fn object_lock_costs_one_rejected_request() {
 #[test]
 fn disabled_checksums_stay_off_and_the_error_names_the_setting() {
     const SETTING: &str = "rsm.config.storage.aws.checksum.check.enabled";
-    let (mock, (broker, _)) =
-        (Mock::start(locked), BrokerConfig::load(None, &[(SETTING, "false")]).unwrap());
-    let store = Store::new(&config(cold(&mock)), &environment(&[]).with_settings(&broker)).unwrap();
+    let mock = Mock::start(locked);
+    let storage_class = Some("GLACIER_IR".to_owned());
+    let s3 = Backend::S3(S3Config { storage_class, checksum: Some(false), ..s3(&mock) });
+    let store = Store::new(&config(s3), &environment(&[])).unwrap();
     let message = put(&store, "k", "x").unwrap_err().message;
     assert!(message.contains(SETTING) && message.contains("Content-MD5 is required"), "{message}");
 }

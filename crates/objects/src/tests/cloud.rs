@@ -86,8 +86,11 @@ pub(super) fn pieces(count: usize) -> Vec<Option<Bytes>> {
 #[test]
 fn a_small_upload_is_one_request_with_the_exact_key_and_the_settings() {
     let mock = Mock::start(multipart);
-    let settings =
-        S3Config { storage_class: Some("STANDARD_IA".to_owned()), checksum: true, ..s3(&mock) };
+    let settings = S3Config {
+        storage_class: Some("STANDARD_IA".to_owned()),
+        checksum: Some(true),
+        ..s3(&mock)
+    };
     let variables = environment(&[("AWS_ACCESS_KEY_ID", "other"), ("AWS_SECRET_ACCESS_KEY", "x")]);
     let store = Store::new(&config(Backend::S3(settings)), &variables).unwrap();
     put(&store, "a b%#/k", "abc").unwrap();

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use ottla_config::{AzureConfig, Backend, BrokerConfig, GcsConfig};
+use ottla_config::{AzureConfig, Backend, GcsConfig, S3Config};
 use serde_json::json;
 
 use super::cloud::{azure, config, environment, gcs, s3_without_keys};
@@ -103,11 +103,9 @@ fn the_provider_class_requires_its_source_and_overrides_all_others() {
     let mock = issuer();
     let url = format!("{}/container", mock.url);
     let class = "software.amazon.awssdk.auth.credentials.ContainerCredentialsProvider";
-    let (broker, _) =
-        BrokerConfig::load(None, &[("rsm.config.storage.aws.credentials.provider.class", class)])
-            .unwrap();
-    let [s3, ..] = backends(&mock).map(config);
-    let error = Store::new(&s3, &environment(&[]).with_settings(&broker)).err().unwrap();
+    let credentials_provider = Some(class.to_owned());
+    let s3 = config(Backend::S3(S3Config { credentials_provider, ..s3_without_keys(&mock) }));
+    let error = Store::new(&s3, &environment(&[])).err().unwrap();
     assert!(error.contains("provider.class is set without"), "{error}");
     let variables = environment(&[
         ("AWS_PROFILE", "other"),
@@ -115,7 +113,7 @@ fn the_provider_class_requires_its_source_and_overrides_all_others() {
         ("AWS_SECRET_ACCESS_KEY", "k"),
         (FULL_URI, &url),
     ]);
-    put(&Store::new(&s3, &variables.with_settings(&broker)).unwrap(), "k", "x").unwrap();
+    put(&Store::new(&s3, &variables).unwrap(), "k", "x").unwrap();
     assert!(mock.requests().pop().unwrap().headers.contains("credential=task/"));
 }
 

@@ -14,12 +14,12 @@ use rustix::fs::{FlockOperation, flock};
 
 use super::{Pieces, check, delete, errors, get, put, put_pieces, wait};
 use crate::source::UPLOADS_MAX;
-use crate::{StoreHandle, check_blocking, open};
+use crate::{StoreHandle, check_blocking};
 
 fn store(root: &Path) -> Arc<dyn ObjectStore> {
     let mut config = RemoteStorageConfig::directory(root.to_owned());
     config.is_default_directory = false;
-    open(&config).unwrap()
+    StoreHandle::open(&config).unwrap().store()
 }
 
 fn names(directory: &Path) -> Vec<String> {
@@ -96,7 +96,7 @@ fn a_missing_root_is_a_missing_bucket_and_only_the_default_one_is_created() {
     config.is_default_directory = true;
     check_blocking(&config, Duration::from_secs(60)).unwrap();
     assert!(!root.exists());
-    check(&*open(&config).unwrap()).unwrap();
+    check(&*StoreHandle::open(&config).unwrap().store()).unwrap();
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn uploads_share_the_rate_limit() {
     let scratch = tempfile::tempdir().unwrap();
     let mut config = RemoteStorageConfig::directory(scratch.path().into());
     config.upload_bytes_per_second = Some(1000);
-    let (store, started) = (open(&config).unwrap(), Instant::now());
+    let (store, started) = (StoreHandle::open(&config).unwrap().store(), Instant::now());
     for key in ["a", "b"] {
         put_pieces(&*store, key, vec![Some(Bytes::from(vec![0; 100])); 2]).unwrap();
     }

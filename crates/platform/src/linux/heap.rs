@@ -7,7 +7,6 @@
 //! every arena.
 
 /// Includes the calling thread's arena in [`release_free_memory`].
-#[doc(hidden)]
 pub fn register_thread_heap() {
     #[cfg(target_env = "gnu")]
     glibc::register();
@@ -15,7 +14,6 @@ pub fn register_thread_heap() {
 
 /// Limits the number of arenas, so that the free memory which they keep fits a process with this much memory. Call it
 /// before threads start. This changes a setting of the whole process.
-#[doc(hidden)]
 pub fn limit_heaps(memory_bytes: u64) {
     #[cfg(target_env = "gnu")]
     glibc::limit_arenas(memory_bytes);
@@ -24,7 +22,6 @@ pub fn limit_heaps(memory_bytes: u64) {
 }
 
 /// Returns the allocator's free pages to the system. This changes settings of the whole process.
-#[doc(hidden)]
 pub fn release_free_memory() {
     #[cfg(target_env = "gnu")]
     glibc::release();

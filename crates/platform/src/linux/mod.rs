@@ -15,12 +15,10 @@ mod socket_tables;
 mod thread;
 
 pub use file::{
-    advise_random, drop_cached, is_memory_backed, read_nowait, space, sync_all, sync_data,
-    sync_file_system, sync_file_system_reports_errors, write_parts_at,
+    advise_random, allocate, drop_cached, is_memory_backed, mount_id, read_nowait, space,
+    supports_snapshots, sync_all, sync_data, sync_file_system, sync_file_system_reports_errors,
+    write_parts_at,
 };
-#[doc(hidden)]
-pub use file::{allocate, mount_id, supports_snapshots};
-#[doc(hidden)]
 pub use heap::{limit_heaps, register_thread_heap, release_free_memory};
 pub use memory::{cgroup_memory_limit, dirty_bytes, memory, physical_memory_bytes};
 pub use process::{
@@ -32,7 +30,6 @@ pub use socket::{
     set_receive_low_mark,
 };
 pub use socket_tables::{default_gateway, loopback_peer_user};
-#[doc(hidden)]
 pub use thread::{Alarm, ThreadState};
 
 /// The name of the implementation: `linux` or `portable`.

@@ -30,13 +30,10 @@ pub fn cgroup_memory_limit() -> Option<u64> {
 }
 
 /// Does nothing: POSIX cannot make the allocator return its free pages.
-#[doc(hidden)]
 pub fn release_free_memory() {}
 
 /// Does nothing, like [`release_free_memory`].
-#[doc(hidden)]
 pub fn register_thread_heap() {}
 
 /// Does nothing, like [`release_free_memory`].
-#[doc(hidden)]
 pub fn limit_heaps(_memory_bytes: u64) {}

@@ -13,14 +13,14 @@ mod socket;
 mod thread;
 
 pub use file::{
-    advise_random, drop_cached, is_memory_backed, read_nowait, space, sync_all, sync_data,
-    sync_file_system, sync_file_system_reports_errors, write_parts_at,
+    advise_random, allocate, drop_cached, is_memory_backed, mount_id, read_nowait, space,
+    supports_snapshots, sync_all, sync_data, sync_file_system, sync_file_system_reports_errors,
+    write_parts_at,
 };
-#[doc(hidden)]
-pub use file::{allocate, mount_id, supports_snapshots};
-pub use memory::{cgroup_memory_limit, dirty_bytes, memory, physical_memory_bytes};
-#[doc(hidden)]
-pub use memory::{limit_heaps, register_thread_heap, release_free_memory};
+pub use memory::{
+    cgroup_memory_limit, dirty_bytes, limit_heaps, memory, physical_memory_bytes,
+    register_thread_heap, release_free_memory,
+};
 pub use process::{
     cpu_seconds_of, io_counters, pid_space, process_usage, raise_open_files_limit, random_bytes,
 };
@@ -29,7 +29,6 @@ pub use socket::{
     abstract_socket_address, default_gateway, loopback_peer_user, reserve_port, send, send_file,
     set_buffer_size, set_cork, set_receive_low_mark,
 };
-#[doc(hidden)]
 pub use thread::{Alarm, ThreadState};
 
 /// The name of the implementation: `linux` or `portable`.

@@ -110,7 +110,6 @@ impl EndTxnMarker {
     }
 
     /// The marker in a control batch with one offset and one uncompressed record; `None` for any other batch.
-    #[doc(hidden)]
     #[must_use]
     pub fn from_batch(batch: &BatchView<'_>) -> Option<Self> {
         let header = batch.header();

@@ -12,7 +12,6 @@ use super::view::entries;
 use crate::ids::{ProducerEpoch, ProducerId, Timestamp};
 
 /// Returns an empty batch that retains only the offsets and the leader epoch of `header`.
-#[doc(hidden)]
 #[must_use]
 pub fn placeholder(header: &BatchHeader) -> [u8; BATCH_HEADER_LEN] {
     let untimed =
@@ -22,7 +21,6 @@ pub fn placeholder(header: &BatchHeader) -> [u8; BATCH_HEADER_LEN] {
 
 /// Returns the replacement for an empty batch that clients cannot read. Returns `None` for any other batch,
 /// including one with a wrong CRC, which must stay detectably corrupt.
-#[doc(hidden)]
 #[must_use]
 pub fn correct_empty_batch(header: &BatchHeader) -> Option<[u8; BATCH_HEADER_LEN]> {
     let is_empty = header.records_count == 0 && header.size_in_bytes() == BATCH_HEADER_LEN;
@@ -38,7 +36,6 @@ pub fn correct_empty_batch(header: &BatchHeader) -> Option<[u8; BATCH_HEADER_LEN
 }
 
 /// Applies [`correct_empty_batch`] to each batch of `records`, which are copied only if one changes.
-#[doc(hidden)]
 #[must_use]
 pub fn correct_empty_batches(records: &[u8]) -> Cow<'_, [u8]> {
     let (mut corrected, mut position) = (Cow::Borrowed(records), 0);

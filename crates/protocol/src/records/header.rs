@@ -395,7 +395,6 @@ fn patch_timestamps(
 }
 
 /// The header without its producer id, epoch, sequence and transactional flag.
-#[doc(hidden)]
 #[must_use]
 pub fn clear_producer(header: &BatchHeader) -> [u8; BATCH_HEADER_LEN] {
     let cleared = BatchHeader {

@@ -37,7 +37,6 @@ pub struct OffsetRun {
 
 /// Why a batch cannot be indexed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum IndexError {
     /// Its records exceed the limit once they are decompressed.
     TooLarge,

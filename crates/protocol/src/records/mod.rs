@@ -30,25 +30,18 @@ mod walk;
 pub use builder::{BatchBuilder, BatchOptions, BuildError, recompress};
 pub use control::{ControlType, EndTxnMarker};
 pub use crc::{crc32_append, crc32c, crc32c_append, crc32c_combine};
-#[doc(hidden)]
 pub use empty::{correct_empty_batch, correct_empty_batches, placeholder};
-#[doc(hidden)]
-pub use header::clear_producer;
 pub use header::{
     BATCH_HEADER_LEN, BATCH_OVERHEAD, BatchError, BatchHeader, CRC_START, Compression, MAGIC_END,
-    TimestampType, is_sequence_after, patch_header, patch_log_append_time, patch_max_timestamp,
-    sequence_plus,
+    TimestampType, clear_producer, is_sequence_after, patch_header, patch_log_append_time,
+    patch_max_timestamp, sequence_plus,
 };
-#[doc(hidden)]
 pub use indexed::{IndexError, IndexedBatch, OffsetRun};
 pub use inflate::inflate;
 pub use legacy::LegacyMessage;
 pub use record::{Record, RecordHeader, RecordIter, records};
-#[doc(hidden)]
 pub use upconvert::{upconvert, upconvert_all};
-#[doc(hidden)]
-pub use view::entries;
-pub use view::{BatchView, Batches, EntryBounds, batches, entry_bounds, magic_of};
+pub use view::{BatchView, Batches, EntryBounds, batches, entries, entry_bounds, magic_of};
 pub use walk::{
     RecordError, RecordFacts, WalkLimits, WalkSummary, check_record_sizes, walk, walk_each,
 };

@@ -19,7 +19,6 @@ const LOG_APPEND_TIME: u8 = 0b1000;
 ///
 /// # Errors
 /// A message of format 0 or 1 is corrupt, or decompresses to more than `limits` allow.
-#[doc(hidden)]
 pub fn upconvert<'a>(
     entry: &'a [u8],
     from: Offset,
@@ -66,7 +65,6 @@ pub fn upconvert<'a>(
 ///
 /// # Errors
 /// The first entry cannot be converted.
-#[doc(hidden)]
 pub fn upconvert_all<'a>(
     records: &'a [u8],
     limits: &WalkLimits,

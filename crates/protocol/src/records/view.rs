@@ -167,7 +167,6 @@ pub fn entry_bounds(bytes: &[u8]) -> Result<Option<EntryBounds>, BatchError> {
 }
 
 /// Splits `bytes` into entries of any format. Ends before an incomplete entry, and after an error.
-#[doc(hidden)]
 pub fn entries(mut bytes: &[u8]) -> impl Iterator<Item = Result<&[u8], BatchError>> + Clone {
     std::iter::from_fn(move || {
         let all = std::mem::take(&mut bytes);

@@ -138,7 +138,6 @@ pub fn walk_each(
 ///
 /// # Errors
 /// See [`RecordError`].
-#[doc(hidden)]
 pub fn check_record_sizes(
     batch: &BatchView<'_>,
     limits: &WalkLimits,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_broker::{Broker, RequestPurpose};
+use ottla_broker::{Broker, TrafficClass};
 use ottla_local::LocalConnection;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::codec::ApiRequest;
@@ -19,13 +19,13 @@ const SIZE_BYTES: usize = 4;
 pub(super) async fn call<R: ApiRequest>(
     broker: &Arc<Broker>,
     to: BrokerId,
-    purpose: RequestPurpose,
+    class: TrafficClass,
     version: i16,
     request: &R,
 ) -> Result<R::Response, String> {
     let frame = encode_request(version, 0, Some(&CLIENT_ID.into()), request)
         .map_err(|error| error.to_string())?;
-    let response = exchange(broker, to, purpose, frame.bytes).await;
+    let response = exchange(broker, to, class, frame.bytes).await;
     let response = response
         .and_then(|frame| decode_response::<R>(frame, version).map_err(|error| error.to_string()));
     response
@@ -36,11 +36,11 @@ pub(super) async fn call<R: ApiRequest>(
 async fn exchange(
     broker: &Arc<Broker>,
     to: BrokerId,
-    purpose: RequestPurpose,
+    class: TrafficClass,
     frame: Bytes,
 ) -> Result<Bytes, String> {
     let timeout =
-        Duration::from_secs(if matches!(purpose, RequestPurpose::RegistrySurvey) { 1 } else { 5 });
+        Duration::from_secs(if matches!(class, TrafficClass::RegistrySurvey) { 1 } else { 5 });
     let response = async {
         if to == broker.node_id() {
             return LocalConnection::of_node(broker)
@@ -49,7 +49,7 @@ async fn exchange(
                 .map_err(|error| error.to_string());
         }
         let (sender, response) = oneshot::channel();
-        broker.send_to_node_on(purpose, to, frame, timeout, |response| _ = sender.send(response));
+        broker.send_to_node(class, to, frame, timeout, |response| _ = sender.send(response));
         response.await.map_err(|_| "this node is stopping")?.map_err(|error| error.to_string())
     };
     tokio::time::timeout(timeout, response).await.map_err(|_| "it timed out")?

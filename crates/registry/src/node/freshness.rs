@@ -3,7 +3,7 @@
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use ottla_broker::RequestPurpose;
+use ottla_broker::TrafficClass;
 use ottla_config::keys;
 use ottla_metadata::ConfigResource;
 use ottla_protocol::ErrorCode;
@@ -58,7 +58,7 @@ pub(super) async fn confirm_absence(Topic { broker, name }: &Topic) -> Result<()
         .map(|other| other.id)
         .collect();
     let responses = join_all(others.into_iter().map(|node| {
-        call(broker, node, RequestPurpose::RegistrySurvey, METADATA_REQUEST_VERSION, &request)
+        call(broker, node, TrafficClass::RegistrySurvey, METADATA_REQUEST_VERSION, &request)
     }))
     .await;
     if responses

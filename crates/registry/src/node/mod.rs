@@ -126,7 +126,6 @@ impl Registry {
 
     /// Handles a request of a client that the caller has authenticated, under that client's ACLs. Blocks the
     /// calling thread. An error has an HTTP status and a message.
-    #[doc(hidden)]
     pub fn call(
         self: &Arc<Self>,
         client: &ForwardedClient,

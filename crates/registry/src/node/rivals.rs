@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ottla_broker::RequestPurpose;
+use ottla_broker::TrafficClass;
 use ottla_config::keys;
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::{DescribeGroupsRequest, ListGroupsRequest};
@@ -112,7 +112,7 @@ async fn members(topic: &Topic, node: BrokerId) -> Result<Vec<Member>, String> {
         ..Default::default()
     };
     let listed =
-        call(&topic.broker, node, RequestPurpose::RegistrySurvey, LIST_GROUPS_VERSION, &request)
+        call(&topic.broker, node, TrafficClass::RegistrySurvey, LIST_GROUPS_VERSION, &request)
             .await?;
     check(node, listed.error_code)?;
     let groups: Vec<_> = listed
@@ -127,7 +127,7 @@ async fn members(topic: &Topic, node: BrokerId) -> Result<Vec<Member>, String> {
     let described = call(
         &topic.broker,
         node,
-        RequestPurpose::RegistrySurvey,
+        TrafficClass::RegistrySurvey,
         DESCRIBE_GROUPS_VERSION,
         &DescribeGroupsRequest { groups, ..Default::default() },
     )

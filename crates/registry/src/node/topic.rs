@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::{Broker, RequestPurpose};
+use ottla_broker::{Broker, TrafficClass};
 use ottla_config::{SCHEMA_TOPICS_IN_USE, keys};
 use ottla_metadata::{ConfigResource, ControllerResponse, mirror};
 use ottla_protocol::append_condition::{AppendCondition, CONDITIONAL_ACKS};
@@ -205,7 +205,7 @@ impl Topic {
             ..Default::default()
         };
         let response =
-            call(&self.broker, node, RequestPurpose::RegistryRead, LIST_OFFSETS_VERSION, &request)
+            call(&self.broker, node, TrafficClass::RegistryRead, LIST_OFFSETS_VERSION, &request)
                 .await?;
         let found = response
             .topics
@@ -239,7 +239,7 @@ impl Topic {
             ..Default::default()
         };
         let response =
-            call(&self.broker, leader.node, RequestPurpose::RegistryRead, FETCH_VERSION, &request)
+            call(&self.broker, leader.node, TrafficClass::RegistryRead, FETCH_VERSION, &request)
                 .await?;
         check(leader.node, response.error_code)?;
         Ok(response
@@ -277,7 +277,7 @@ impl Topic {
         let response = call(
             &self.broker,
             leader.node,
-            RequestPurpose::RegistryAppend,
+            TrafficClass::RegistryAppend,
             PRODUCE_VERSION,
             &request,
         )

@@ -134,7 +134,6 @@ impl ReplicaManager {
 
     /// Queues an ISR check on each under-replicated partition that this broker leads, so that its high
     /// watermark stops waiting for a follower that can no longer join.
-    #[doc(hidden)]
     pub fn on_brokers_changed(&self, image: &Image) {
         let all = self.partitions.all();
         let ids = all.iter().map(|local| (local.name.topic_id, local.name.index));

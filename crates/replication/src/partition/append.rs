@@ -28,7 +28,6 @@ pub struct AppendOutcome {
 
 impl AppendOutcome {
     /// Whether the batch can be acknowledged at once, to a producer with `acks=all` or else with `acks=1`.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub const fn satisfies_acks(&self, acks_all: bool) -> bool {
@@ -55,7 +54,6 @@ impl Partition {
     ///
     /// # Errors
     /// As [`Partition::append`].
-    #[doc(hidden)]
     pub fn append_untracked(
         &self,
         batch: &ValidatedBatch<'_>,
@@ -69,7 +67,6 @@ impl Partition {
     ///
     /// # Errors
     /// As [`Partition::append`].
-    #[doc(hidden)]
     pub fn append_if(
         &self,
         condition: AppendCondition,

@@ -15,7 +15,6 @@ use super::{LeaderOffsets, Partition, PartitionError, State};
 
 impl Partition {
     /// Whether all assigned replicas are in the ISR, and this replica has applied all published metadata.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_complete_isr(&self) -> bool {
         !self.has_deferred_changes() && self.state.lock().has_complete_isr()
@@ -26,7 +25,6 @@ impl Partition {
     ///
     /// # Errors
     /// As [`Partition::update_log`].
-    #[doc(hidden)]
     pub fn install_compacted(
         &self,
         work: &mut CleanWork,

@@ -51,7 +51,7 @@ pub struct Directory {
     pub(crate) unreported_log_starts: Mutex<BTreeSet<PartitionId>>,
     /// Locked while checkpoints are written. The set holds the deleted partitions that a checkpoint file may
     /// still list.
-    pub checkpoints: parking_lot::Mutex<BTreeSet<(ByteString, PartitionIndex)>>,
+    checkpoints: Mutex<BTreeSet<(ByteString, PartitionIndex)>>,
     /// The checkpoint files that are out of date.
     pub changed: DirtyFlags,
 }
@@ -178,7 +178,7 @@ impl Directory {
             failed_reads: Mutex::default(),
             unsynced: Mutex::default(),
             unreported_log_starts: Mutex::default(),
-            checkpoints: parking_lot::Mutex::default(),
+            checkpoints: Mutex::default(),
             changed: DirtyFlags::default(),
         })
     }
@@ -219,7 +219,6 @@ impl Directory {
     }
 
     /// Records the result of a check of the free space. Returns whether the state changed.
-    #[doc(hidden)]
     pub fn set_low_on_space(&self, is_low: bool) -> bool {
         self.is_low.swap(is_low, Ordering::AcqRel) != is_low
     }
@@ -230,7 +229,6 @@ impl Directory {
     }
 
     /// Whether a disk operation has held the lock of one of the directory's partitions for seconds.
-    #[doc(hidden)]
     pub fn blocks_partition(&self) -> bool {
         self.blocks_partition.load(Ordering::Acquire)
     }
@@ -240,19 +238,16 @@ impl Directory {
     }
 
     /// Marks the directory's fsyncs as hung or not. Returns whether the state changed.
-    #[doc(hidden)]
     pub fn set_sync_hung(&self, is_hung: bool) -> bool {
         self.set_condition(&self.is_sync_hung, is_hung)
     }
 
     /// Whether a hung operation blocks requests.
-    #[doc(hidden)]
     pub fn is_hung(&self) -> bool {
         self.is_hung.load(Ordering::Acquire)
     }
 
     /// Whether the directory is stalled at least for the logs with `flush.messages=1`.
-    #[doc(hidden)]
     pub fn is_stalled_for_syncs(&self) -> bool {
         self.is_stalled() || self.is_sync_hung.load(Ordering::Acquire)
     }
@@ -273,7 +268,6 @@ impl Directory {
     }
 
     /// Whether a log here has had a higher leader epoch than the metadata since startup.
-    #[doc(hidden)]
     pub fn had_log_ahead(&self) -> bool {
         self.had_log_ahead.load(Ordering::Acquire)
     }
@@ -351,7 +345,6 @@ impl Directory {
 
     /// Sets the action that runs when the directory goes offline, before the node may exit. It runs under
     /// the caller's locks. Only the first call has an effect.
-    #[doc(hidden)]
     pub fn on_failure(&self, action: impl Fn() + Send + Sync + 'static) {
         self.on_failure.get_or_init(|| Box::new(action));
     }
@@ -369,12 +362,11 @@ impl Directory {
         }
     }
 
-    /// Locks [`Directory::checkpoints`]. The broker must use this, so that the simulation can schedule the wait.
-    #[doc(hidden)]
+    /// Takes the lock for writing checkpoints. It holds the deleted partitions that a checkpoint file may still list.
     pub fn lock_checkpoints(
         &self,
     ) -> impl DerefMut<Target = BTreeSet<(ByteString, PartitionIndex)>> {
-        ottla_locks::lock_plain(&self.checkpoints)
+        self.checkpoints.lock()
     }
 }
 

@@ -53,7 +53,6 @@ impl Partition {
     }
 
     /// Whether a full or hung disk keeps this replica from acknowledging records. Takes no lock.
-    #[doc(hidden)]
     pub fn is_stalled(&self) -> bool {
         let directory = self.directory.load();
         match self.config.load().flush_messages {
@@ -63,7 +62,6 @@ impl Partition {
     }
 
     /// Whether every record that this replica has acknowledged is synced, and later ones will be.
-    #[doc(hidden)]
     pub fn has_synced_all_acks(&self) -> bool {
         let state = self.state.lock();
         // A deferred change may end `flush.messages=1`.
@@ -169,7 +167,6 @@ impl Partition {
 
     /// Keeps the recovery point from advancing until [`Partition::release_flushes`] or [`Partition::switch_log`]:
     /// no flush starts, and a running one has no effect. On a busy log or a full disk, one always runs.
-    #[doc(hidden)]
     pub fn suspend_flushes(&self) {
         self.state.lock().are_flushes_suspended = true;
     }

@@ -19,7 +19,6 @@ impl Partition {
     ///
     /// # Errors
     /// The directory is offline, or a step fails.
-    #[doc(hidden)]
     pub fn locked<T, E: From<PartitionError>>(
         &self,
         steps: impl FnOnce(&mut LockedPartition<'_>) -> Result<T, E>,

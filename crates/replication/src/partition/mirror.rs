@@ -31,7 +31,6 @@ impl From<PartitionError> for MirrorAppendError {
 impl Partition {
     /// Whether the topic is a mirror topic in any state, even an unknown one. Takes no lock. An ordinary topic
     /// never becomes a mirror topic, so `false` is final.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_mirror(&self) -> bool {
         self.config.load().ottla_mirror_state.is_some()
@@ -39,7 +38,6 @@ impl Partition {
 
     /// On the leader of a mirror partition, returns the time since the last accepted mirror append, or since it
     /// became the leader. Takes no lock.
-    #[doc(hidden)]
     #[must_use]
     pub fn mirror_idle(&self, now: Monotonic) -> Option<Duration> {
         let since = Monotonic(self.mirror_idle_since.load(Ordering::Acquire));
@@ -57,7 +55,6 @@ impl Partition {
     ///
     /// # Errors
     /// See [`MirrorAppendError`].
-    #[doc(hidden)]
     pub fn append_mirrored(
         &self,
         condition: AppendCondition,

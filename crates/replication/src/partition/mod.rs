@@ -26,13 +26,9 @@ pub use directory::{Directory, DirtyFlags, NodeDirs, PartitionId, Purpose, is_di
 pub use error::{PartitionError, RemovalReason};
 pub use flush::Unsynced;
 pub(crate) use follower::{FetchPrerequisite, FollowerLog, LeaderOffsets};
-#[doc(hidden)]
 pub use locked::LockedPartition;
-#[doc(hidden)]
 pub use mirror::MirrorAppendError;
-#[doc(hidden)]
-pub use pause::PAUSE_PATIENCE;
-pub use pause::RETRY_DELAY_MAX;
+pub use pause::{PAUSE_PATIENCE, RETRY_DELAY_MAX};
 pub use read::{Isolation, Read, ReadOutcome};
 
 use std::sync::Arc;
@@ -88,7 +84,6 @@ pub struct Traffic {
 
 /// A partition's request counters since its log was opened.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct RequestCounts {
     /// Produce requests.
     pub produce: Counter,
@@ -210,7 +205,6 @@ impl Partition {
     /// Creates a replica without a leader. The high watermark starts at the log end offset, which is correct
     /// if there are no other replicas; otherwise call [`Partition::restore_high_watermark`].
     #[must_use]
-    #[doc(hidden)]
     pub fn new(
         name: PartitionName,
         directory: Arc<Directory>,
@@ -338,14 +332,12 @@ impl Partition {
     }
 
     /// Returns the topic's current settings, without a lock. Clone the `Arc` to store them.
-    #[doc(hidden)]
     #[must_use]
     pub fn topic_settings(&self) -> Guard<Arc<TopicSettings>> {
         self.config.load()
     }
 
     /// Returns the topic's `ottla.remote.restore`.
-    #[doc(hidden)]
     #[must_use]
     pub fn restore_state(&self) -> Option<RestoreState> {
         self.config.load().ottla_remote_restore
@@ -359,7 +351,6 @@ impl Partition {
 
     /// Applies a new configuration. Once `flush.messages` is 1, acknowledgements and further advances of the
     /// high watermark wait for fsync. This call does not start a flush.
-    #[doc(hidden)]
     pub fn set_settings(&self, log: LogSettings, config: Arc<TopicSettings>) {
         let mut wakes = Wakes::default();
         {
@@ -409,7 +400,6 @@ impl Partition {
     }
 
     /// Whether `progress` describes the log, and no pending truncation removes compacted records.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_compacted_to(&self, progress: CleanProgress) -> bool {
         let state = self.state.lock();
@@ -519,7 +509,6 @@ impl Partition {
     }
 
     /// Returns the log's configuration.
-    #[doc(hidden)]
     pub fn log_settings(&self) -> LogSettings {
         self.state.lock().log.settings().clone()
     }

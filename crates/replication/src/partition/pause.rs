@@ -17,7 +17,6 @@ use super::{Offsets, Partition, State};
 const FIRST_WAIT: Duration = Duration::from_millis(2);
 
 /// How long work that serves all partitions waits for one disk operation, before it skips the partition.
-#[doc(hidden)]
 pub const PAUSE_PATIENCE: Duration = Duration::from_millis(100);
 
 /// The lock is awaited at least this long, because the slow operation may belong to another partition.
@@ -40,7 +39,6 @@ impl Partition {
     /// Whether the lock stays taken while an operation in the partition's directory has run for `patience`. This waits
     /// for the rest of that time. `disk_stall` returns the age of a directory's oldest operation. A replica with deferred
     /// changes counts as paused.
-    #[doc(hidden)]
     pub fn is_paused(&self, disk_stall: impl Fn(&Path) -> Duration, patience: Duration) -> bool {
         if self.has_deferred_changes() {
             return true;
@@ -59,14 +57,12 @@ impl Partition {
 
     /// Whether the lock is taken while the partition's directory has an operation in progress. This never waits, so it is
     /// also true for a moment during each write to a healthy disk.
-    #[doc(hidden)]
     pub fn may_be_paused(&self, disk_stall: impl Fn(&Path) -> Duration) -> bool {
         self.state.is_locked() && !disk_stall(&self.directory().path).is_zero()
     }
 
     /// While a leader's append holds the lock, returns the offsets for consumers without waiting for it. They are current,
     /// because nothing else can change them meanwhile.
-    #[doc(hidden)]
     pub fn offsets_during_append(&self) -> Option<Offsets> {
         *self.offsets_during_append.lock()
     }
@@ -86,7 +82,6 @@ impl Partition {
 
     /// Returns for how long a paused disk operation has kept readers out; `None` if the caller should take the lock.
     /// `disk_pause` returns the age of the oldest operation in the partition's directory.
-    #[doc(hidden)]
     pub fn paused_for(
         &self,
         disk_pause: impl FnOnce() -> Duration,

@@ -24,7 +24,6 @@ pub enum Isolation {
 
 impl Isolation {
     /// Returns the first offset that a reader must not see.
-    #[doc(hidden)]
     #[must_use]
     pub const fn upper_bound(self, offsets: &Offsets) -> Offset {
         match self {
@@ -156,7 +155,6 @@ impl LockedPartition<'_> {
 
 impl Partition {
     /// Whether the readable records end in a later segment than `from`.
-    #[doc(hidden)]
     pub fn is_in_older_segment(&self, from: Offset, isolation: Isolation) -> bool {
         let state = self.state.lock();
         state.log.spans_segments(from, isolation.upper_bound(&state.offsets()))
@@ -200,7 +198,6 @@ impl Partition {
     ///
     /// # Errors
     /// Not leader, directory offline.
-    #[doc(hidden)]
     pub fn consumer_offsets(&self) -> Result<Offsets, PartitionError> {
         self.with_log(None, |log, offsets| Offsets { log_start: log.consumer_start(), ..offsets })
     }
@@ -210,7 +207,6 @@ impl Partition {
     ///
     /// # Errors
     /// Not the leader throughout, directory offline.
-    #[doc(hidden)]
     pub fn offsets_if_led_since(&self, epoch: LeaderEpoch) -> Result<Offsets, PartitionError> {
         self.locked(|locked| locked.offsets_if_led_since(epoch))
     }

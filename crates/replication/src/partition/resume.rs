@@ -9,7 +9,6 @@ use super::{Partition, PartitionError, State};
 impl Partition {
     /// Sets whether appends fail with a retriable error while the log is tiered and empty. They would reuse
     /// the offsets of remote records.
-    #[doc(hidden)]
     pub fn hold_first_append(&self, is_held: bool) {
         self.state.lock().holds_first_append = is_held;
     }
@@ -19,7 +18,6 @@ impl Partition {
     ///
     /// # Errors
     /// Not leader in `leader_epoch`, directory offline, `remote` is invalid, or an I/O error.
-    #[doc(hidden)]
     pub fn resume_from_remote(
         &self,
         remote: RemoteState,
@@ -49,7 +47,6 @@ impl Partition {
     ///
     /// # Errors
     /// Not leader, directory offline, or an I/O error.
-    #[doc(hidden)]
     pub fn abort_open_transactions(&self, now: Now) -> Result<(), PartitionError> {
         self.check_online()?;
         lock_and_wake(&self.state, |state, wakes| {

@@ -104,7 +104,6 @@ impl Partition {
     }
 
     /// Whether the log accepts no records because its leader epoch is above the metadata's. Takes no lock.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_ahead_of_metadata(&self) -> bool {
         self.is_ahead_of_metadata.load(Ordering::Relaxed)

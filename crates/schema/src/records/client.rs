@@ -36,6 +36,7 @@ pub trait Source: Send + Sync {
     }
 }
 
+/// A client of a schema registry.
 pub struct Client {
     servers: Vec<Server>,
     /// The index of the server to try first, modulo their number.
@@ -82,6 +83,7 @@ pub enum LookupError {
 }
 
 impl LookupError {
+    /// Returns the error message.
     pub fn into_message(self) -> String {
         let (Self::Unknown(message) | Self::Unavailable(message) | Self::Invalid(message)) = self;
         message
@@ -102,7 +104,6 @@ impl Client {
     }
 
     /// Omits the header `Confluent-Accept-Unknown-Properties`, as older clients do.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_unknown_fields(mut self) -> Self {
         self.servers.iter_mut().for_each(|server| server.accepts_unknown_fields = false);

@@ -20,6 +20,7 @@ pub struct Encoder {
 
 /// An encoded key or value.
 pub struct Encoded {
+    /// The encoded key or value.
     pub bytes: Vec<u8>,
     /// The reasons for the checks that were skipped.
     pub unchecked: Vec<String>,

@@ -16,7 +16,6 @@ mod protobuf_input;
 mod protobuf_json;
 pub(crate) mod protobuf_limits;
 mod registry;
-#[doc(hidden)]
 pub mod samples;
 mod unframed;
 
@@ -46,11 +45,15 @@ const UNKNOWN_NUMBERS_MAX: usize = 3;
 /// The size limit of Avro and Protobuf data. The decoders copy a value before the limit on their output applies.
 const DATA_BYTES_MAX: usize = json::TEXT_BYTES_MAX;
 
+/// Reads the monotonic clock.
 pub type Clock<'a> = &'a dyn Fn() -> Monotonic;
 
+/// The way in which a record names its schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SchemaId {
+    /// The registry's numeric id.
     Id(u32),
+    /// The schema's GUID.
     Guid([u8; 16]),
 }
 
@@ -124,6 +127,7 @@ impl fmt::Display for SchemaId {
 }
 
 impl<'a> Reader<'a> {
+    /// Creates a decoder for the schemas of `registry`.
     pub fn new(registry: &'a Registry, clock: Clock<'a>, is_guessing: bool) -> Self {
         Self {
             registry,

@@ -140,14 +140,12 @@ impl Route {
     }
 
     /// Applies the encryption types of `krb5.conf`.
-    #[doc(hidden)]
     #[must_use]
     pub fn configured_by(self, _realms: &Realms) -> Self {
         self
     }
 
     /// Whether the request must be repeated with fewer options.
-    #[doc(hidden)]
     pub fn falls_back_after(&mut self, _response: &[u8]) -> bool {
         match self.0.never {}
     }

@@ -16,7 +16,6 @@ mod messages;
 mod names;
 mod realms;
 mod route;
-#[doc(hidden)]
 pub mod sample;
 
 pub use accept::{Accepted, Replays, Service};

@@ -60,7 +60,6 @@ impl Realms {
     }
 
     /// The list of encryption types for a service ticket's session key; empty if none is set.
-    #[doc(hidden)]
     #[must_use]
     pub fn session_key_types(&self) -> &str {
         self.default_tgs_enctypes

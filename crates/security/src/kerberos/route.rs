@@ -32,7 +32,6 @@ impl Route {
 
     /// Requests only the encryption types that `krb5.conf` lists, if it lists a supported one. Some KDCs reject a
     /// request that has a type unknown to them.
-    #[doc(hidden)]
     #[must_use]
     pub fn configured_by(mut self, realms: &Realms) -> Self {
         let listed = EncryptionType::parse_list(realms.session_key_types());
@@ -44,7 +43,6 @@ impl Route {
 
     /// Returns true if the request must be repeated without the option for referrals, which the KDC's `response`
     /// rejects. That happens at most once.
-    #[doc(hidden)]
     pub fn falls_back_after(&mut self, response: &[u8]) -> bool {
         rasn::der::decode::<KrbError>(response)
             .is_ok_and(|error| error.error_code == KDC_ERR_BADOPTION)

@@ -18,7 +18,6 @@ const NEVER: i64 = 1 << 40;
 
 /// A certificate that connections depend on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Expiry {
     /// The certificate's subject.
     pub subject: String,

@@ -21,7 +21,6 @@ mod signature;
 mod store;
 mod verify;
 
-#[doc(hidden)]
 pub use self::{
     credential::Credential,
     expiry::{Expiry, Need},

@@ -189,7 +189,6 @@ impl Settings {
     ///
     /// # Errors
     /// As for [`Self::client`].
-    #[doc(hidden)]
     pub fn observed_client(
         &self,
         files: &Files,
@@ -237,7 +236,6 @@ impl Settings {
     ///
     /// # Errors
     /// The key store is unusable. An unusable trust store fails only the checks that need it.
-    #[doc(hidden)]
     pub fn credential(&self, files: &Files) -> Result<Credential, TlsError> {
         let (mut chains, mut algorithms) = (Vec::new(), Vec::new());
         for KeyPair { key, chain } in self.keys(files.keys.as_deref())?.unwrap_or_default() {

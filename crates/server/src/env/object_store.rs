@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_config::{BrokerConfig, RemoteStorageConfig};
+use ottla_config::RemoteStorageConfig;
 use ottla_tiered::ObjectStore;
 
 use crate::config::Loaded;
@@ -23,22 +23,18 @@ pub(crate) fn open(loaded: &Loaded) -> Result<Option<OpenStore>, StartError> {
     }
     let config = RemoteStorageConfig::from_broker(&loaded.config)
         .map_err(|error| StartError::config(loaded.file.as_deref(), error))?;
-    config
-        .map(|config| open_backend(&config, &loaded.config))
-        .transpose()
-        .map_err(StartError::RemoteStorage)
+    config.map(|config| open_backend(&config)).transpose().map_err(StartError::RemoteStorage)
 }
 
 #[cfg(feature = "object-storage")]
-fn open_backend(config: &RemoteStorageConfig, broker: &BrokerConfig) -> Result<OpenStore, String> {
-    let handle =
-        ottla_objects::StoreHandle::open_for(config, broker).map_err(|error| error.to_string())?;
+fn open_backend(config: &RemoteStorageConfig) -> Result<OpenStore, String> {
+    let handle = ottla_objects::StoreHandle::open(config).map_err(|error| error.to_string())?;
     let store = handle.store();
     Ok(OpenStore { store, close: Box::new(move || handle.close()) })
 }
 
 #[cfg(not(feature = "object-storage"))]
-fn open_backend(config: &RemoteStorageConfig, _: &BrokerConfig) -> Result<OpenStore, String> {
+fn open_backend(config: &RemoteStorageConfig) -> Result<OpenStore, String> {
     Err(format!(
         "failed to open the remote storage {}: this build has no object stores; build ottla-server \
          with the feature object-storage, or disable tiered storage",

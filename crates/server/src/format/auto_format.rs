@@ -9,7 +9,7 @@ use ottla_security::Acl;
 use ottla_storage::dirs::{META_PROPERTIES, MetaProperties};
 
 use super::own_address::{is_local, other_controllers};
-use super::{FirstVoters, Format, existing_quorum, format_with_acls, known_cluster_id};
+use super::{FirstVoters, Format, existing_quorum, format, known_cluster_id};
 use crate::config::{Loaded, all_dirs};
 use crate::env::disk::RealDisk;
 use crate::error::StartError;
@@ -48,18 +48,11 @@ impl Format {
 }
 
 /// Formats the unformatted directories of a node that is about to start, with the requested initial voters.
+/// `acls` are the initial ACLs of a new cluster.
 ///
 /// # Errors
 /// The node can neither create nor join a cluster safely, or a disk operation fails.
-pub fn format_for_start(loaded: &Loaded, voters: FirstVoters) -> Result<(), StartError> {
-    format_for_start_with_acls(loaded, voters, &[])
-}
-
-/// Like [`format_for_start`], with the initial ACLs of a new cluster.
-///
-/// # Errors
-/// As for [`format_for_start`].
-pub fn format_for_start_with_acls(
+pub fn format_for_start(
     loaded: &Loaded,
     voters: FirstVoters,
     acls: &[Acl],
@@ -122,7 +115,7 @@ pub(crate) fn execute(
     controller: &[Listener],
 ) -> Result<(), StartError> {
     let plan = Format { controller: Some(controller.to_vec()), ..plan };
-    let (cluster_id, formatted) = format_with_acls(disk, config, &plan, acls)?;
+    let (cluster_id, formatted) = format(disk, config, &plan, acls)?;
     for path in &formatted.new {
         tracing::info!("formatted {} for cluster {cluster_id}", path.display());
     }

@@ -52,7 +52,13 @@ pub(super) fn query(
     for id in ids {
         let sender = sender.clone();
         let then = move |result| _ = sender.send((id, result));
-        broker.send_to_node(BrokerId(id), request.bytes.clone(), TIMEOUT, then);
+        broker.send_to_node(
+            ottla_broker::TrafficClass::NodeQuery,
+            BrokerId(id),
+            request.bytes.clone(),
+            TIMEOUT,
+            then,
+        );
     }
     drop(sender);
     let lists = receive_for(TIMEOUT, responses).filter_map(|(id, frame)| {

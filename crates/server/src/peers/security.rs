@@ -64,14 +64,21 @@ impl PeerSecurity {
     ) -> Result<Self, String> {
         use SecurityProtocol::{SaslPlaintext, SaslSsl, Ssl};
         let (listener, key) = match line {
-            TrafficClass::Metadata | TrafficClass::Quorum | TrafficClass::Controller => {
+            TrafficClass::Metadata
+            | TrafficClass::Quorum
+            | TrafficClass::Controller
+            | TrafficClass::ControllerQuery => {
                 let name = config.controller_listener_names().first();
                 (name.map_or("", String::as_str), "sasl.mechanism.controller.protocol")
             }
             TrafficClass::Replicas
             | TrafficClass::Transactions
             | TrafficClass::Probe
-            | TrafficClass::Console
+            | TrafficClass::NodeQuery
+            | TrafficClass::ShareLag
+            | TrafficClass::RegistryRead
+            | TrafficClass::RegistryAppend
+            | TrafficClass::RegistrySurvey
             | TrafficClass::DeadLetters
             | TrafficClass::RemoteMetadata => {
                 (config.inter_broker_listener(), "sasl.mechanism.inter.broker.protocol")

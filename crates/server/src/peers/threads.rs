@@ -108,12 +108,17 @@ impl Role {
             TrafficClass::Metadata
             | TrafficClass::Quorum
             | TrafficClass::Controller
+            | TrafficClass::ControllerQuery
             | TrafficClass::Probe => Self::Control,
             TrafficClass::Replicas => Self::Replicas,
             TrafficClass::Transactions => Self::Coordinators,
-            TrafficClass::Console | TrafficClass::DeadLetters | TrafficClass::RemoteMetadata => {
-                Self::Other
-            }
+            TrafficClass::NodeQuery
+            | TrafficClass::ShareLag
+            | TrafficClass::RegistryRead
+            | TrafficClass::RegistryAppend
+            | TrafficClass::RegistrySurvey
+            | TrafficClass::DeadLetters
+            | TrafficClass::RemoteMetadata => Self::Other,
         }
     }
 

@@ -64,7 +64,8 @@ fn plan<'a>(config: &'a BrokerConfig, paths: &'a [PathBuf]) -> Result<OpenDirs<'
 fn with_advice(disk: &dyn Disk, loaded: &Loaded, error: DirsError) -> StartError {
     match error {
         DirsError::Unformatted { path } => {
-            let command = format::command(disk, &loaded.config, loaded.file.as_deref());
+            let command =
+                format::FormatCommand::for_node(disk, &loaded.config, loaded.file.as_deref());
             StartError::Unformatted { path, command }
         }
         error => StartError::Dirs(error),

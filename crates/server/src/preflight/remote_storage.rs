@@ -22,7 +22,7 @@ pub(super) fn check(config: &BrokerConfig, report: &mut Report<'_>) {
         Scope::Local { may_write } => {
             if let Some(Some(remote)) = report.check(AREA, None, read) {
                 let found = if may_write && !will_be_created(&remote) {
-                    diagnose(&remote, config)
+                    diagnose(&remote)
                 } else {
                     vec![check_access(&remote)]
                 };
@@ -64,8 +64,8 @@ fn will_be_created(remote: &RemoteStorageConfig) -> bool {
 }
 
 #[cfg(feature = "object-storage")]
-fn diagnose(remote: &RemoteStorageConfig, config: &BrokerConfig) -> Vec<(Verdict, String)> {
-    let found = ottla_objects::diagnose(remote, config, std::time::Duration::from_secs(10));
+fn diagnose(remote: &RemoteStorageConfig) -> Vec<(Verdict, String)> {
+    let found = ottla_objects::diagnose(remote, std::time::Duration::from_secs(10));
     if found.failures.is_empty() && found.warnings.is_empty() {
         let message = format!("{} is accessible for uploads, reads and deletions", remote.backend);
         return vec![(Verdict::Passed, message)];
@@ -75,7 +75,7 @@ fn diagnose(remote: &RemoteStorageConfig, config: &BrokerConfig) -> Vec<(Verdict
 }
 
 #[cfg(not(feature = "object-storage"))]
-fn diagnose(remote: &RemoteStorageConfig, _: &BrokerConfig) -> Vec<(Verdict, String)> {
+fn diagnose(remote: &RemoteStorageConfig) -> Vec<(Verdict, String)> {
     vec![check_access(remote)]
 }
 

@@ -7,7 +7,6 @@ use crate::error::StartError;
 
 /// The result of one startup check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Check {
     /// The area that was checked, such as `TLS`.
     pub name: &'static str,

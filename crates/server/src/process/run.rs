@@ -44,27 +44,11 @@ pub struct Launch {
 }
 
 /// Runs a node until SIGTERM, SIGINT or SIGHUP. `started` is the start time of the process.
+/// The node creates `topics` before it is ready. `fixture` needs [`Launch::for_tests`].
 ///
 /// # Errors
 /// The node cannot start; see [`StartError`].
-pub fn run(options: &Options, started: Instant) -> Result<(), StartError> {
-    run_with(options, &Launch::default(), started)
-}
-
-/// Like [`run`], with the options of a parent process.
-///
-/// # Errors
-/// The node cannot start; see [`StartError`].
-pub fn run_with(options: &Options, launch: &Launch, started: Instant) -> Result<(), StartError> {
-    run_fixture(options, launch, Fixture::default(), InitialTopics::default(), started)
-}
-
-/// Like [`run_with`], and creates `topics` before the node is ready. `fixture` needs [`Launch::for_tests`].
-///
-/// # Errors
-/// The node cannot start, or a topic cannot be created.
-#[doc(hidden)]
-pub fn run_fixture(
+pub fn run(
     options: &Options,
     launch: &Launch,
     mut fixture: Fixture,
@@ -155,7 +139,7 @@ impl Process {
             tracing::warn!("{warning}");
         }
         let starting = manager.extend_timeout(&runtime);
-        let node = Node::start_as(fixture.as_ref(), loaded, &runtime, &is_ready)
+        let node = Node::start(fixture.as_ref(), loaded, &runtime, &is_ready)
             .map_err(|error| error.redacted(&loaded.config))?;
         let is_stopped = || orphaned.iter().chain([&signalled]).any(|event| !event.is_empty());
         if let Err(message) = topics.create(node.broker(), TOPICS_TIMEOUT, &is_stopped) {

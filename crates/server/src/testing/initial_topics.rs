@@ -15,7 +15,6 @@ use super::topic_spec::TopicSpec;
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// What a fixture needs before its test begins.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct InitialTopics {
     /// The topics. One that exists already stays as it is.

@@ -7,7 +7,6 @@ use ottla_metadata::names::validate_topic_name;
 const EXPECTED: &str = "expected NAME[:PARTITIONS[:REPLICAS[:KEY=VALUE]...]]";
 
 /// A topic to create. The controller validates its settings.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicSpec {
     /// The topic's name, which is valid.

@@ -3,7 +3,6 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use ottla_server::{Node, Options, StartError};
 use tokio::runtime::Runtime;
@@ -33,7 +32,7 @@ fn start(name: &str, settings: &[(&str, &str)], runtime: &Runtime) -> Result<Nod
     let overrides = pairs.map(|&(key, value)| (key.to_owned(), value.to_owned())).collect();
     let data_dir = Some(ottla_testkit::scratch(name));
     let options = Options { overrides, data_dir, ..Options::default() };
-    Node::start(&options.load()?, runtime, Arc::new(AtomicBool::new(false)))
+    Node::start(None, &options.load()?, runtime, &Arc::default())
 }
 
 #[test]

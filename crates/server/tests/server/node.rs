@@ -11,7 +11,6 @@ mod embedded;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use ottla_net::client::{Client, ClientOptions};
@@ -42,7 +41,7 @@ fn options(dir: &Path) -> Options {
 }
 
 fn start(options: &Options, runtime: &Runtime) -> Result<Node, StartError> {
-    Node::start(&options.load()?, runtime, Arc::new(AtomicBool::new(false)))
+    Node::start(None, &options.load()?, runtime, &Arc::default())
 }
 
 async fn call<R: ApiRequest>(node: &Node, version: i16, request: &R) -> R::Response {

@@ -10,7 +10,7 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use jsonwebtoken::jwk::Jwk;
@@ -129,8 +129,7 @@ impl Provider {
         let loaded =
             Options { config: Some(file), format: true, ..Options::default() }.load().unwrap();
         let loaded = Loaded { cluster_id: Some("MkU3OEVBNTcwNTJENDM2Qg".to_owned()), ..loaded };
-        Node::start(&loaded, runtime, Arc::new(AtomicBool::new(false)))
-            .map_err(|error| error.to_string())
+        Node::start(None, &loaded, runtime, &Arc::default()).map_err(|error| error.to_string())
     }
 
     fn single_node(&self, lines: &str, runtime: &Runtime) -> Result<Node, String> {

@@ -12,7 +12,6 @@ use crate::workload::Workload;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum FaultKind {
     /// A process is killed; the page cache survives.
     Kill,

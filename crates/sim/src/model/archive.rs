@@ -15,7 +15,6 @@ use crate::topology::NodeId;
 
 /// Counts of what tiered storage did in a run. All are zero without tiered storage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TieredCounts {
     /// Segments whose objects all reached the bucket.
     pub segments_copied: u64,

@@ -183,7 +183,6 @@ pub struct Counts {
 
 /// Counts of rare states. Tests use them to verify that their seeds reach those states.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Coverage {
     /// Batches that were one of five unacknowledged ones, and that a later leader acknowledged.
     pub pipelined_failovers: u64,

@@ -49,7 +49,6 @@ impl Log {
     ///
     /// # Errors
     /// As [`Log::append_as_follower`].
-    #[doc(hidden)]
     pub fn append_to_active_segment(
         &mut self,
         records: &[u8],

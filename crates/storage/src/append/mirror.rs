@@ -92,7 +92,6 @@ impl Log {
     /// # Errors
     /// The batches were validated for another log end offset, or an I/O error. After an I/O error, the first
     /// batches may remain appended.
-    #[doc(hidden)]
     pub fn append_mirrored(
         &mut self,
         mirrored: &MirrorBatches<'_>,

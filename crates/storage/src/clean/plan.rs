@@ -66,9 +66,7 @@ impl CleanProgress {
 }
 
 /// The part of a log that awaits compaction.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq)]
-#[non_exhaustive]
 pub struct CleanBacklog {
     /// The first offset of the dirty range.
     pub first_dirty: Offset,
@@ -96,7 +94,6 @@ impl Log {
     ///
     /// # Errors
     /// An I/O error, or a corrupt batch header.
-    #[doc(hidden)]
     pub fn clean_backlog(
         &self,
         rules: &CleanRules,
@@ -215,7 +212,6 @@ impl Log {
 
     /// Whether the first dirty offset in `progress` is still valid. It becomes invalid when a
     /// truncation or crash recovery removes records below the active segment.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_compacted_to(&self, progress: CleanProgress) -> bool {
         progress.truncations == self.sealed_truncations.load(Ordering::Acquire)

@@ -6,7 +6,6 @@
 use ottla_protocol::ids::Timestamp;
 
 /// The known state of the other replicas of a log.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Replication {
     /// All assigned replicas were in the ISR at this time or later, so they have all records that were committed by then.

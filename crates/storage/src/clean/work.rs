@@ -85,9 +85,7 @@ pub(super) struct Source {
 }
 
 /// The statistics of one compaction pass.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[non_exhaustive]
 pub struct CleanStats {
     /// The total size in bytes of the batches that compaction has processed, retained or not.
     pub read_bytes: u64,
@@ -189,20 +187,17 @@ impl CleanWork {
     }
 
     /// Sets what is known about the other replicas. Call this before the first step; by default, there are none.
-    #[doc(hidden)]
     pub const fn set_replication(&mut self, replication: Replication) {
         self.settings.replication = replication;
     }
 
     /// Records that an assigned replica is outside the ISR. The pass becomes stale if it assumed the opposite, because a
     /// new replica may already have copied the values whose tombstones the pass removes.
-    #[doc(hidden)]
     pub fn on_incomplete_isr(&mut self) {
         self.is_revoked |= self.settings.replication != Replication::Incomplete;
     }
 
     /// Lowers the size limit of a compacted segment from 2 GiB, for tests.
-    #[doc(hidden)]
     pub fn limit_output_bytes(&mut self, bytes_max: u32) {
         self.output_bytes_max = bytes_max.min(SEGMENT_BYTES_MAX);
     }
@@ -240,7 +235,6 @@ impl CleanWork {
     }
 
     /// Returns the statistics of this compaction pass so far.
-    #[doc(hidden)]
     #[must_use]
     pub fn stats(&self) -> CleanStats {
         let used = self.map.used_bytes() as f64 / self.settings.buffer_bytes.max(1) as f64;

@@ -24,7 +24,6 @@ pub fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), DirsErr
 ///
 /// # Errors
 /// As [`replace`].
-#[doc(hidden)]
 pub fn replace_unsynced_name(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), DirsError> {
     let temporary = temporary(path);
     let file = disk.open(&temporary, OpenMode::Create).at("create", &temporary)?;

@@ -88,7 +88,6 @@ impl LogReader<'_> {
     ///
     /// # Errors
     /// See [`LogReader::read`].
-    #[doc(hidden)]
     pub fn read_for_consumer(
         &self,
         from: Offset,

@@ -17,14 +17,12 @@ pub(crate) const REMOTE_START_FILE: &str = "ottla-remote-start";
 
 impl Log {
     /// Whether the leader epochs of the remote records may be too low.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_assumed_epochs(&self) -> bool {
         self.tier.has_assumed_epochs
     }
 
     /// Whether the log is tiered and shows no trace of any record, unlike one whose records were deleted.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_tiered_and_blank(&self) -> bool {
         self.is_tiered()
@@ -34,7 +32,6 @@ impl Log {
     }
 
     /// Returns the offset that [`Log::remember_remote_start`] has stored.
-    #[doc(hidden)]
     #[must_use]
     pub const fn remembered_remote_start(&self) -> Option<Offset> {
         self.tier.remembered_start
@@ -42,7 +39,6 @@ impl Log {
 
     /// Returns the offset below which retention or DeleteRecords has certainly released the records. It is the log
     /// start offset, unless damage may have raised that.
-    #[doc(hidden)]
     #[must_use]
     pub fn released_end(&self) -> Offset {
         if !self.is_tiered() {
@@ -53,14 +49,12 @@ impl Log {
 
     /// Returns the log start offset for consumers. It includes the records that a pending repair may restore, so that
     /// consumers wait for them instead of skipping them.
-    #[doc(hidden)]
     #[must_use]
     pub fn consumer_start(&self) -> Offset {
         if self.tier.is_start_unrepairable { self.log_start } else { self.released_end() }
     }
 
     /// Records that the remote segments do not lead back to the remembered start offset.
-    #[doc(hidden)]
     pub const fn mark_start_unrepairable(&mut self) {
         self.tier.is_start_unrepairable = true;
     }
@@ -69,7 +63,6 @@ impl Log {
     ///
     /// # Errors
     /// The remembered start offset cannot be stored.
-    #[doc(hidden)]
     pub fn delete_records_below(&mut self, end: Offset) -> Result<(), StorageError> {
         if self.increase_log_start_offset(end) || end <= self.released_end() {
             return Ok(());
@@ -83,7 +76,6 @@ impl Log {
     ///
     /// # Errors
     /// An I/O error other than a full disk, which must not keep the log from opening.
-    #[doc(hidden)]
     pub fn remember_remote_start(&mut self, start: Offset) -> Result<(), StorageError> {
         if self.tier.remembered_start.is_some() {
             return Ok(());
@@ -97,7 +89,6 @@ impl Log {
     ///
     /// # Errors
     /// The file cannot be written, also on a full disk.
-    #[doc(hidden)]
     pub fn adopt_released_end(&mut self, end: Offset) -> Result<(), StorageError> {
         let start = self.tier.remembered_start.map_or(end, |known| known.min(end));
         let written = self.write_remote_start(start);
@@ -126,7 +117,6 @@ impl Log {
     ///
     /// # Errors
     /// The file cannot be removed.
-    #[doc(hidden)]
     pub fn clear_remote_start(&mut self) -> Result<(), StorageError> {
         self.loc.remove(&self.loc.dir.join(REMOTE_START_FILE))?;
         self.tier.remembered_start = None;
@@ -137,7 +127,6 @@ impl Log {
     ///
     /// # Errors
     /// The checkpoint cannot be written. The next flush tries again.
-    #[doc(hidden)]
     pub fn replace_lineage(&mut self, epochs: EpochCache) -> Result<(), StorageError> {
         self.begin_change()?;
         let start = epochs.entries().first().map_or(self.log_start, |first| first.start_offset);

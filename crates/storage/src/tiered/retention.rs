@@ -84,7 +84,6 @@ impl Log {
     ///
     /// # Errors
     /// A segment cannot be read.
-    #[doc(hidden)]
     pub fn retained_start(&self, high_watermark: Offset, now: Now) -> Result<Offset, StorageError> {
         let mut limits = Limits::total(&self.settings);
         if self.local_log_start_offset() > self.log_start {
@@ -101,7 +100,6 @@ impl Log {
     }
 
     /// Whether `retention.*` has passed the oldest local segment. An unreadable one has not expired.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_expired_segment(&self, high_watermark: Offset, now: Now) -> bool {
         self.deletable(Limits::total(&self.settings), high_watermark, now)
@@ -112,7 +110,6 @@ impl Log {
     ///
     /// # Errors
     /// A segment cannot be read.
-    #[doc(hidden)]
     pub fn locally_expired_end(
         &self,
         high_watermark: Offset,
@@ -125,7 +122,6 @@ impl Log {
     }
 
     /// Makes local retention keep the records from `end` on, even if they were uploaded. Returns whether the limit rose.
-    #[doc(hidden)]
     pub fn limit_local_retention(&mut self, end: Offset) -> bool {
         self.tier.retention_limit.replace(end).is_some_and(|before| end > before)
     }

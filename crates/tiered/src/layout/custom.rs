@@ -16,7 +16,6 @@ const KEPT_UNTIL_TAG: u64 = 20_301;
 const AFTER_RECOVERY_TAG: u64 = 20_302;
 
 /// Ottla's additions to a segment's custom metadata.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SegmentFlags {
     /// The objects belong to another topic. Deleting the segment removes only its metadata.
@@ -76,14 +75,7 @@ pub struct CustomMetadata {
 impl CustomMetadata {
     /// Encodes the fields; `None` if none is set.
     #[must_use]
-    pub fn encode(&self) -> Option<Bytes> {
-        self.encode_with_flags(SegmentFlags::default())
-    }
-
-    /// Like [`CustomMetadata::encode`], with Ottla's flags.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn encode_with_flags(&self, flags: SegmentFlags) -> Option<Bytes> {
+    pub fn encode(&self, flags: SegmentFlags) -> Option<Bytes> {
         let mut fields = Vec::new();
         if let Some(size) = self.remote_size {
             let mut value = Vec::new();

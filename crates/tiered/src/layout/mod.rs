@@ -7,7 +7,6 @@
 //! - `.rsm-manifest`: the [`Manifest`], which describes the other two.
 
 mod chunks;
-#[doc(hidden)]
 pub mod cluster;
 mod custom;
 mod manifest;
@@ -23,7 +22,6 @@ pub use chunks::ChunkIndex;
 pub use custom::{CustomMetadata, SegmentFlags};
 pub(crate) use manifest::{IndexKind, MANIFEST_BYTES_MAX};
 pub use manifest::{Manifest, ManifestError};
-#[doc(hidden)]
 pub use probe::Probe;
 pub(crate) use upload::Corruption;
 #[cfg(test)]

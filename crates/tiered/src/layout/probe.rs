@@ -8,7 +8,6 @@ use super::{Layout, MANIFEST_BYTES_MAX, Manifest, Object};
 use crate::{ObjectStore, OnDone, RemoteSegment, StoreError, StoreErrorKind};
 
 /// How a probe checks the `.log` and `.indexes` objects.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub enum Probe {
     /// Reads their last byte, which also shows that they are readable.
@@ -19,7 +18,6 @@ pub enum Probe {
 
 impl Layout {
     /// Reads the manifest, and checks the other objects. An incomplete object counts as not found.
-    #[doc(hidden)]
     pub fn probe(
         &self,
         store: &Arc<dyn ObjectStore>,

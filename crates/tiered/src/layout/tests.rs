@@ -167,11 +167,11 @@ fn custom_metadata_has_the_tagged_format_and_overrides_the_keys() {
         prefix: Some("old/".to_owned()),
         path: Some("k".to_owned()),
     };
-    let bytes = custom.encode().unwrap();
+    let bytes = custom.encode(Default::default()).unwrap();
     assert_eq!(bytes.to_vec(), b"\x03\x00\x02\xc8\x01\x01\x05\x05old/\x02\x02\x02k");
     assert_eq!(CustomMetadata::decode(&bytes), Some(custom));
     assert!((1..bytes.len()).all(|len| CustomMetadata::decode(&bytes[..len]).is_none()));
-    assert_eq!(CustomMetadata::default().encode(), None);
+    assert_eq!(CustomMetadata::default().encode(Default::default()), None);
 
     let layout = layout(false, false);
     assert_eq!(

@@ -196,7 +196,9 @@ impl Transfer {
             path: fields.key.then(|| default_path(&self.source.segment)),
         };
         let body = pieces_body(vec![Bytes::from(json)]);
-        self.put(Object::Manifest, body, then, move |_, then| then(Ok(custom.encode())));
+        self.put(Object::Manifest, body, then, move |_, then| {
+            then(Ok(custom.encode(Default::default())))
+        });
     }
 
     fn manifest(&self, indexes: IndexRanges) -> io::Result<Vec<u8>> {

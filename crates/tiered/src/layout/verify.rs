@@ -17,7 +17,6 @@ const HEAD_LEN: usize = CRC_START;
 const PIECE_BYTES: u32 = 4 << 20;
 
 /// Verifies the batches of a `.log` object, one range at a time.
-#[doc(hidden)]
 pub struct LogCheck<'a> {
     chunks: &'a ChunkIndex,
     verifier: Verifier,
@@ -47,7 +46,6 @@ struct OpenBatch {
 
 impl Manifest {
     /// Starts to verify the `.log` object of `segment`.
-    #[doc(hidden)]
     pub fn log_check(&self, segment: &RemoteSegment) -> LogCheck<'_> {
         LogCheck { chunks: &self.chunks, verifier: Verifier::new(segment), position: 0 }
     }

@@ -296,7 +296,7 @@ impl RemoteLogManager {
         if !is_requested {
             events.push(MetadataEvent::Add(RemoteSegment {
                 id: self.deps.runtime.random_uuid(),
-                custom_metadata: CustomMetadata::default().encode_with_flags(flags),
+                custom_metadata: CustomMetadata::default().encode(flags),
                 ..RemoteSegment::clone(segment)
             }));
         }

@@ -28,7 +28,7 @@ impl RemoteLogManager {
             let after_recovery = self.delaying_recovery().map(|it| it.id);
             let flags = SegmentFlags { after_recovery, ..SegmentFlags::default() };
             let custom = segment.custom_metadata.as_deref().and_then(CustomMetadata::decode);
-            segment.custom_metadata = custom.unwrap_or_default().encode_with_flags(flags);
+            segment.custom_metadata = custom.unwrap_or_default().encode(flags);
         }
         segment
     }

@@ -224,7 +224,6 @@ impl RemoteLogManager {
     }
 
     /// Describes the segments that no partition uses and that nobody has deleted, by subject.
-    #[doc(hidden)]
     #[must_use]
     pub fn strays(&self) -> BTreeMap<String, String> {
         let mut all = self.discarded.of(ProblemKind::Object);

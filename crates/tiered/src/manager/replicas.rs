@@ -119,7 +119,6 @@ impl RemoteLogManager {
     }
 
     /// Whether `retention.*` must not expire the topic's local segments yet. Older metadata may show it as untiered.
-    #[doc(hidden)]
     #[must_use]
     pub fn holds_retention(&self, topic: Uuid) -> bool {
         self.retention_hold.lock().covers_uncopied(topic)

@@ -13,7 +13,6 @@ const OWNERSHIP: &str = "ownership";
 
 impl RemoteLogManager {
     /// Identifies the store that this process uses.
-    #[doc(hidden)]
     #[must_use]
     pub fn store_fingerprint(&self) -> Option<StoreFingerprint> {
         self.deps.store.fingerprint()

@@ -43,7 +43,6 @@ pub(super) struct Snapshot {
 ///
 /// # Errors
 /// The file is corrupt.
-#[doc(hidden)]
 pub fn reencode_snapshot(file: Bytes) -> Result<Vec<u8>, Box<dyn Error>> {
     Ok(Snapshot::decode(file)?.encode()?)
 }

@@ -116,7 +116,7 @@ impl TargetTopic<'_> {
             kept_until: self.kept_until,
             ..SegmentFlags::default()
         };
-        segment.custom_metadata = custom.encode_with_flags(flags);
+        segment.custom_metadata = custom.encode(flags);
         Some(segment)
     }
 }

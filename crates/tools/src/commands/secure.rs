@@ -101,8 +101,7 @@ fn make(dir: &Path, port: u16) -> Outcome {
         ..Format::default()
     };
     let acls = secrets::plain_user_acls();
-    ottla_server::format_with_acls(&RealDisk::default(), &loaded.config, &format, &acls)
-        .map_err(failed)?;
+    ottla_server::format(&RealDisk::default(), &loaded.config, &format, &acls).map_err(failed)?;
     let settings = dir.join(SETTINGS);
     fs::rename(&unfinished, &settings).map_err(|error| file_error(&settings, &error))
 }

@@ -240,7 +240,7 @@ fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
     zookeeper::prepare_launch(text, &mut loaded);
     let voters = quorum::first_voters(&environment.quorum)?;
     if voters != FirstVoters::Configured || !acls.is_empty() {
-        ottla_server::format_for_start_with_acls(&loaded, voters, &acls)
+        ottla_server::format_for_start(&loaded, voters, &acls)
             .map_err(|error| start_failure(&error, text, &loaded.config, environment))?;
     }
     let result = ottla_server::run_loaded(&loaded, started, |node| {

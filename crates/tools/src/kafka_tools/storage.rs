@@ -176,7 +176,7 @@ fn format(options: &Options) -> Outcome {
     if let Some(warning) = what.join_existing_quorum(&loaded.config).map_err(crate::failed)? {
         print_tool_error(format_args!("Warning: {warning}"));
     }
-    let done = ottla_server::format(&RealDisk::default(), &loaded.config, &what);
+    let done = ottla_server::format(&RealDisk::default(), &loaded.config, &what, &[]);
     let (_, done) = done.map_err(crate::failed)?;
     if done.new.is_empty() {
         println!("All of the log directories are already formatted.");

@@ -17,9 +17,7 @@ use ottla_rpc::Probe;
 use ottla_runtime::wait::Promise;
 use ottla_tiered::RemoteJob;
 
-#[doc(hidden)]
-pub use self::placement::JobKind;
-pub use self::placement::JobQueue;
+pub use self::placement::{JobKind, JobQueue};
 use crate::coordinator::CoordinatorJob;
 use crate::log::LogJob;
 pub use crate::log::{DirectoryWork, FLUSH_CHECK_MS, JobSequence};
@@ -27,7 +25,6 @@ use crate::quorum::QuorumJob;
 use crate::share::DeadLetterWork;
 
 /// A unit of blocking work, which [`Broker::run_job`] executes.
-#[doc(hidden)]
 pub struct Job(pub(crate) Work);
 
 /// A job, by the component that submitted it.

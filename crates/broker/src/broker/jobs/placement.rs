@@ -29,7 +29,6 @@ pub enum JobQueue {
 }
 
 /// The kinds of jobs that an environment treats differently from the rest of their queue.
-#[non_exhaustive]
 pub enum JobKind<'a> {
     /// Syncs a partition's log.
     Flush,

@@ -12,7 +12,6 @@ use crate::quorum::QuorumJob;
 
 impl Broker {
     /// Runs a job to completion. The environment calls this on a thread that may block.
-    #[doc(hidden)]
     pub fn run_job(&self, job: Job) {
         match job.0 {
             Work::Quorum(job) => self.run_quorum_job(job),

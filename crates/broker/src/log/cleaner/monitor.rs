@@ -17,9 +17,7 @@ use crate::observability::health::{HealthIssues, NodeCause};
 const DEMOTION_MS: i64 = 5 * 60_000;
 
 /// The values of Kafka's `LogCleaner` and `LogCleanerManager` metrics.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct CleanerStatus {
     /// The time since a worker last searched for a log to compact.
     pub since_last_run: Duration,
@@ -40,9 +38,7 @@ pub struct CleanerStatus {
 }
 
 /// The logs of a directory whose last compaction failed.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct UncleanableLogs {
     /// The number of logs.
     pub count: u64,

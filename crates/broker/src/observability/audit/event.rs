@@ -6,7 +6,6 @@ use bytestring::ByteString;
 
 /// The category of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum AuditKind {
     /// A client presented credentials.
     Authentication,
@@ -18,7 +17,6 @@ pub enum AuditKind {
 
 /// The outcome of an audited operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum AuditOutcome {
     /// The attempt succeeded.
     Success,
@@ -45,8 +43,6 @@ pub struct AuditActor<'a> {
 
 /// The authenticated sender of an Envelope, which vouches for the [`AuditActor`] of the request inside.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
-#[doc(hidden)]
 pub struct Forwarder {
     /// The sender's principal.
     pub principal: ByteString,

@@ -17,7 +17,6 @@ const PRODUCER_ID_MARGIN: i64 = 1_000_000_000;
 
 /// The values from which a recovered cluster continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Counters {
     /// The end offset and Raft epoch of the new snapshot.
     pub snapshot: SnapshotKey,

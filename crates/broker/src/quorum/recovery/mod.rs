@@ -28,7 +28,6 @@ use super::QuorumError;
 
 /// The reason why a recovery cannot go on.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RecoveryError {
     /// A log directory is in use or unusable.
     #[error(transparent)]

@@ -16,7 +16,6 @@ use crate::log::topic_config;
 
 /// A partition and its most complete surviving replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PartitionPlan {
     /// The topic's name.
     pub topic: String,
@@ -32,7 +31,6 @@ pub struct PartitionPlan {
 
 /// A kind of loss or danger that a plan names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Risk {
     /// No participating broker has a log of a partition.
     NoReplica,

@@ -134,7 +134,6 @@ impl Report {
     }
 
     /// The node's cluster metadata.
-    #[doc(hidden)]
     #[must_use]
     pub const fn image(&self) -> &Image {
         &self.image

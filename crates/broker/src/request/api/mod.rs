@@ -211,7 +211,6 @@ pub trait Wait<R>: Send {
 
     /// Whether the handler has registered `ctx.waiter` and then found the request incomplete. The first poll then
     /// waits for a wake or the deadline, too.
-    #[doc(hidden)]
     fn is_registered(&self) -> bool {
         false
     }
@@ -412,7 +411,6 @@ impl Row {
 }
 
 /// Every supported API, sorted by key.
-#[doc(hidden)]
 pub static APIS: &[Row] = &[
     // Advertise version 0, although only 3 and later are accepted: librdkafka before 2.10 fails otherwise.
     Row::of::<produce::Produce>().pipelined().advertised_from(0).throttled(Throttle::Produce),

@@ -21,7 +21,7 @@ fn concurrent_lag_lookups_share_their_requests() {
     let all: Vec<_> = (0..50).map(|_| cluster.send(1, 1, &request)).collect();
     // Eight round trips.
     cluster.pass(40);
-    assert_eq!(cluster.outstanding(|link| link.line == TrafficClass::Console), 0);
+    assert_eq!(cluster.outstanding(|link| link.line == TrafficClass::ShareLag), 0);
     for sent in all {
         assert_eq!(cluster.receive(sent).groups[0].topics[0].partitions[0].lag, 0);
     }

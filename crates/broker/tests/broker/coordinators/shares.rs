@@ -233,7 +233,7 @@ fn lag_comes_from_the_leader_and_is_unknown_without_it() {
     assert_eq!(code(cluster.call(1, 0, &request).error_code), ErrorCode::None);
     cluster.call(3, 9, &produce_request("t", BatchOptions::default()));
     assert_eq!(lag(&mut cluster), 1);
-    cluster.broken = |link| link.line == TrafficClass::Console;
+    cluster.broken = |link| link.line == TrafficClass::ShareLag;
     assert_eq!(lag(&mut cluster), -1);
 }
 

@@ -86,7 +86,7 @@ pub(crate) fn start_with(dir: PathBuf, controller: u16, settings: &[(&str, &str)
     };
     let runtime = ottla_server::runtime().unwrap();
     let stopped = Arc::new(AtomicBool::new(false));
-    let node = Node::start(&options.load().unwrap(), &runtime, stopped).unwrap();
+    let node = Node::start(None, &options.load().unwrap(), &runtime, &stopped).unwrap();
     let port = node.addresses()[0].1.port();
     let admin = node.admin_address().unwrap().to_string();
     let address = format!("127.0.0.1:{port}");

@@ -85,19 +85,8 @@ impl RecordPosition {
 
 impl Cluster {
     /// Returns the causes, the most specific first. A lookup that fails, or takes longer than `limit`, only removes evidence.
+    /// `deliveries` are the leaders' reports on a share group.
     pub async fn find_lag_causes(
-        &mut self,
-        group: &Group,
-        rows: &[PartitionLag],
-        observed: &Observed,
-        limit: Duration,
-    ) -> Vec<LagCause> {
-        self.find_lag_causes_with(group, rows, observed, &DeliveriesByPartition::new(), limit).await
-    }
-
-    /// Like [`Self::find_lag_causes`], with the leaders' reports on a share group.
-    #[doc(hidden)]
-    pub async fn find_lag_causes_with(
         &mut self,
         group: &Group,
         rows: &[PartitionLag],

@@ -39,7 +39,6 @@ impl SharePartition {
     }
 
     /// Like [`Self::acquire`], for a caller that reads only as much of the log as the acquisition needs.
-    #[doc(hidden)]
     pub fn begin_acquisition(
         &mut self,
         member: &ByteString,

@@ -43,7 +43,6 @@ impl RetryBackoff {
     }
 }
 
-#[doc(hidden)]
 impl SharePartition {
     /// Replaces the retry backoff.
     pub fn set_backoff(&mut self, backoff: RetryBackoff) {

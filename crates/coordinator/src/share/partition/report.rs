@@ -9,7 +9,6 @@ const EXHAUSTED_RANGES_MAX: usize = 16;
 
 /// The records of a share partition that members have received, but not finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct UnfinishedRecords {
     /// The number of records that members hold.
     pub acquired: i64,
@@ -21,7 +20,6 @@ pub struct UnfinishedRecords {
 
 /// The failed deliveries since the last call of [`SharePartition::take_failures`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DeliveryFailures {
     /// The number of records whose acquisition lock has expired.
     pub expired_locks: u64,
@@ -39,7 +37,6 @@ impl DeliveryFailures {
     }
 }
 
-#[doc(hidden)]
 impl SharePartition {
     /// Whether [`Self::take_failures`] would return any.
     #[must_use]

@@ -58,8 +58,11 @@ struct ContainerEndpoint {
 
 impl Source {
     /// Returns the source of the provider class, or else the first one that has a variable.
-    pub(super) fn select(environment: &Environment) -> Result<Self, String> {
-        let class = environment.aws_provider.as_deref().and_then(|name| name.rsplit('.').next());
+    pub(super) fn select(
+        provider_class: Option<&str>,
+        environment: &Environment,
+    ) -> Result<Self, String> {
+        let class = provider_class.and_then(|name| name.rsplit('.').next());
         let named = match class.unwrap_or_default() {
             "EnvironmentVariableCredentialsProvider" => Some(Self::Keys),
             "WebIdentityTokenFileCredentialsProvider" => Some(Self::WebIdentity),

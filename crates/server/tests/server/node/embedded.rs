@@ -35,7 +35,8 @@ struct Guest {
 impl Guest {
     fn start(options: &Options) -> Self {
         let (runtime, fail_stop) = (ottla_server::runtime().unwrap(), FailStop::new());
-        let node = Node::start_embedded(&options.load().unwrap(), &runtime, &fail_stop).unwrap();
+        let node =
+            Node::start_embedded(None, &options.load().unwrap(), &runtime, &fail_stop).unwrap();
         Self { node, runtime, fail_stop }
     }
 
@@ -183,7 +184,7 @@ fn a_halt_ends_the_wait_for_the_controllers() {
             eventually("the node contacts the controller", || controller.accept().is_ok());
             fail_stop.halt("out of patience");
         });
-        Node::start_embedded(&loaded, &runtime, &fail_stop).err().unwrap()
+        Node::start_embedded(None, &loaded, &runtime, &fail_stop).err().unwrap()
     });
     assert_eq!(error.to_string(), "failed to start the node: out of patience");
     assert_eq!(open_files(scratch.path()), 0);
@@ -195,7 +196,7 @@ fn a_fail_stop_serves_one_run() {
     let Guest { node, runtime, fail_stop } = Guest::start(&options(scratch.path()));
     node.stop(&runtime);
     let loaded = options(scratch.path()).load().unwrap();
-    let error = Node::start_embedded(&loaded, &runtime, &fail_stop).err().unwrap();
+    let error = Node::start_embedded(None, &loaded, &runtime, &fail_stop).err().unwrap();
     assert!(error.to_string().contains("earlier run"), "{error}");
     assert!(scratch.path().join(MARKER).exists());
 }

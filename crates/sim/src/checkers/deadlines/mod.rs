@@ -30,7 +30,6 @@ const SETTLING_MAX: u64 = 300 * SECOND;
 
 /// An operation that has a deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Operation {
     /// A replica joins the ISR.
     IsrJoin,

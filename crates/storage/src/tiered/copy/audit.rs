@@ -11,7 +11,6 @@ use crate::scan::{SCAN_CHUNK, Scanner, Step};
 use crate::segment::can_reach;
 
 /// The findings of [`SegmentCopy::audit`].
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SegmentAudit {
     /// The rebuilt transaction index, if the stored one lacks aborted transactions.
@@ -27,7 +26,6 @@ impl SegmentCopy {
     ///
     /// # Errors
     /// A read failed, or the log was truncated.
-    #[doc(hidden)]
     pub fn audit(&self) -> Result<SegmentAudit, StorageError> {
         if !self.is_inherited {
             return Ok(SegmentAudit::default());

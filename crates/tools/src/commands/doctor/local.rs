@@ -39,7 +39,7 @@ pub(super) fn startup(options: &Options) -> Vec<Finding> {
         Verdict::Passed => Finding::ok(check.name, check.message),
         verdict => Finding::reported(check.name, check.message, verdict == Verdict::Failed),
     };
-    preflight::diagnose_local(options).into_iter().map(finding).collect()
+    preflight::check_local(options).into_iter().map(finding).collect()
 }
 
 pub(super) fn check(dirs: &[impl AsRef<Path>]) -> Vec<Finding> {

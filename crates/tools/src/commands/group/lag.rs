@@ -227,7 +227,7 @@ pub(super) async fn value(group: &Group, lag: &GroupLag, cluster: &mut Cluster) 
     .await;
     let limit = optional::limit(cluster);
     let causes =
-        cluster.find_lag_causes_with(group, &lag.partitions, &observed, &deliveries, limit).await;
+        cluster.find_lag_causes(group, &lag.partitions, &observed, &deliveries, limit).await;
     let partitions = lag.partitions.iter().map(|row| {
         let mut value = json!({
             "topic": row.partition.topic,

@@ -65,7 +65,7 @@ fn format(args: &FormatArgs, out: &mut Out) -> Outcome {
         print_error(format_args!("ottla: {warning}"));
     }
     let (cluster_id, done) =
-        ottla_server::format(&RealDisk::default(), &config, &what).map_err(failed)?;
+        ottla_server::format(&RealDisk::default(), &config, &what, &[]).map_err(failed)?;
     let row = |path: &PathBuf, state: &str| json!({"directory": path.display().to_string(), "cluster": cluster_id.to_string(), "state": state});
     let new = done.new.iter().map(|path| row(path, "formatted"));
     let rows: Vec<_> = new.chain(done.old.iter().map(|path| row(path, "left"))).collect();

@@ -82,7 +82,7 @@ impl Bucket {
             })?;
         // Opening the default directory would create it.
         let config = RemoteStorageConfig { is_default_directory: false, ..config };
-        let handle = StoreHandle::open_for(&config, broker).map_err(failed)?;
+        let handle = StoreHandle::open(&config).map_err(failed)?;
         let (inventory, catalog, damage) = Default::default();
         let mut bucket = Self {
             config,

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use indexmap::IndexMap;
+use ottla_locks::Mutex;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::FetchRequest;
-use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use crate::clients::fetch_sessions::{

@@ -57,7 +57,7 @@ pub(super) fn format(config: &BrokerConfig, cluster_id: &str, lost: &[PathBuf]) 
         ignore_formatted: true,
         ..Format::default()
     };
-    ottla_server::format(&RealDisk::default(), config, &format).map_err(failed)?;
+    ottla_server::format(&RealDisk::default(), config, &format, &[]).map_err(failed)?;
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
