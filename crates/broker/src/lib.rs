@@ -29,9 +29,9 @@ pub mod share;
 
 pub use broker::env::Env;
 pub use broker::startup::{StartBroker, StartError};
-pub use broker::{Broker, Call, Components, jobs};
+pub use broker::{Broker, Call, jobs};
+pub use clients::ConnectionInfo;
 pub use clients::listener::{Endpoint, Listener, ListenerKind};
-pub use clients::{ConnectionInfo, HeartbeatSource, Software};
 pub use lifecycle::{Stage, StartupWait};
 pub use log::OpenTask;
 pub use ottla_replication::Partitions;
@@ -40,7 +40,7 @@ pub use ottla_rpc::{CallError, Channel, ForwardedClient, TrafficClass};
 pub use ottla_runtime::{Identity, MemoryPlan, wait};
 pub use ottla_security::principal::ANONYMOUS;
 pub use request::connection::{Connection, IN_FLIGHT_MAX, INSIDE, NODE_PRINCIPAL, Part, Response};
-pub use request::context::{Context, RequestInfo};
+pub use request::context::Context;
 
 /// The hasher for maps with client-supplied keys. Its seed is fixed so that simulations are reproducible;
 /// every such map must therefore bound the number of keys that clients can choose.

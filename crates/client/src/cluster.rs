@@ -202,7 +202,7 @@ impl Cluster {
     }
 
     /// Sends a request that any broker can serve, at version `max` or lower. Fails over to the other brokers.
-    pub async fn call_any_max<R: ApiRequest>(
+    pub(crate) async fn call_any_max<R: ApiRequest>(
         &mut self,
         request: &R,
         max: i16,
@@ -429,7 +429,7 @@ impl Cluster {
     ///
     /// # Errors
     /// A topic or partition does not exist.
-    pub async fn leaders(
+    pub(crate) async fn leaders(
         &mut self,
         partitions: &[TopicPartition],
     ) -> Outcome<BTreeMap<i32, Vec<TopicPartition>>> {
@@ -535,7 +535,7 @@ impl Cluster {
     }
 
     /// Drops a cached coordinator, so that the next request looks it up again.
-    pub fn invalidate_coordinator(&mut self, kind: Coordinator, key: &str) {
+    pub(crate) fn invalidate_coordinator(&mut self, kind: Coordinator, key: &str) {
         self.coordinators.remove(&(kind, key.to_owned()));
     }
 

@@ -186,7 +186,7 @@ impl Connection {
     }
 
     /// Whether the broker supports any usable version of `R`.
-    pub fn supports<R: ApiRequest>(&self) -> bool {
+    pub(crate) fn supports<R: ApiRequest>(&self) -> bool {
         self.version::<R>(i16::MAX).is_ok()
     }
 

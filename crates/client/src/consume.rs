@@ -183,7 +183,7 @@ impl Fetcher {
 
     /// Like [`Self::poll`], but leaves retries to the caller. It returns a retriable failure after delivering the
     /// records of the other partitions.
-    pub async fn poll_once(
+    pub(crate) async fn poll_once(
         &mut self,
         cluster: &mut Cluster,
         wait: Duration,

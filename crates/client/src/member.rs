@@ -93,13 +93,6 @@ pub struct Member {
 }
 
 impl Member {
-    /// Joins the group and waits for an assignment.
-    pub async fn join(cluster: &mut Cluster, group: &str, topics: Vec<String>) -> Outcome<Self> {
-        let mut member = Self { topics, ..Self::new(group, MemberSettings::default()) };
-        member.rejoin(cluster).await?;
-        Ok(member)
-    }
-
     /// Creates a member without a subscription. It joins the group with [`Self::rejoin`].
     #[must_use]
     pub fn new(group: &str, settings: MemberSettings) -> Self {
@@ -372,7 +365,7 @@ fn encode_embedded<M: Message>(message: &M) -> Outcome<Bytes> {
 }
 
 /// Decodes a consumer protocol subscription or assignment of any version; later versions only append fields.
-pub fn decode_embedded<M: Message>(bytes: &Bytes) -> Outcome<M> {
+pub(crate) fn decode_embedded<M: Message>(bytes: &Bytes) -> Outcome<M> {
     let wrong = |why: &dyn std::fmt::Display| {
         Failure::Failed(format!("failed to decode a member's {}: {why}", M::NAME))
     };

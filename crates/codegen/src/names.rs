@@ -25,7 +25,7 @@ pub fn snake(name: &str) -> String {
 }
 
 /// The name as Kafka's JSON has it: `BrokerId` becomes `brokerId`.
-pub fn camel(name: &str) -> String {
+pub(crate) fn camel(name: &str) -> String {
     let mut letters = name.chars();
     letters.next().map_or_else(String::new, |first| first.to_lowercase().chain(letters).collect())
 }

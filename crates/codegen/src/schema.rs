@@ -390,7 +390,7 @@ fn recursive(message: &Message, name: &str, depth: usize) -> bool {
 
 impl Type {
     /// The size in bytes, if all values have the same.
-    pub fn fixed_size(&self) -> Option<usize> {
+    pub(crate) fn fixed_size(&self) -> Option<usize> {
         match self {
             Self::Bool | Self::Int8 => Some(1),
             Self::Int16 | Self::Uint16 => Some(2),
@@ -402,7 +402,7 @@ impl Type {
     }
 
     /// The struct that this is, or is an array of.
-    pub fn struct_name(&self) -> Option<&str> {
+    pub(crate) fn struct_name(&self) -> Option<&str> {
         match self {
             Self::Struct(name) => Some(name),
             Self::Array(element) => element.struct_name(),

@@ -10,7 +10,7 @@ use crate::keys::Kind;
 use crate::value::split_list;
 
 /// What a subscription may look at to choose clients.
-pub const SELECTORS: [&str; 6] = [
+pub(crate) const SELECTORS: [&str; 6] = [
     "client_id",
     "client_instance_id",
     "client_software_name",

@@ -27,7 +27,7 @@ pub enum Type {
 
 impl Type {
     /// The `ConfigType` byte of `DescribeConfigsResponse`; unknown keys have 0.
-    pub const fn wire(self) -> i8 {
+    pub(crate) const fn wire(self) -> i8 {
         match self {
             Self::Boolean => 1,
             Self::String => 2,

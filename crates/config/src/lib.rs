@@ -40,8 +40,8 @@ pub use alter::{
     replace, validate,
 };
 pub use broker::{BrokerConfig, PACKAGED, Settings, Source, parse_override};
-pub use client_metrics::{ClientMetricsConfig, Regex, SELECTORS};
-pub use def::{Default, Importance, KeyDef, Support, Type, UpdateMode, Valid};
+pub use client_metrics::{ClientMetricsConfig, Regex};
+pub use def::{Default, KeyDef, Support, Type, UpdateMode, Valid};
 pub use describe::{
     Entry, REASSIGNMENT_STATE_PREFIX, Synonym, created_topic, created_topic_value, describe_broker,
     describe_broker_defaults, describe_client_metrics, describe_group, describe_topic,
@@ -49,7 +49,7 @@ pub use describe::{
 pub use error::{AlterError, ConfigError, Warning};
 pub use field::{CompressionType, ThrottledReplicas, TimestampType};
 pub use group::{
-    GroupConfig, GroupTimes, OffsetReset, ShareRetryConfig, StreamsClientConfig, has_record_limit,
+    GroupConfig, OffsetReset, ShareRetryConfig, StreamsClientConfig, has_record_limit,
     validate_group,
 };
 pub use key::{Key, KeyType};
@@ -62,7 +62,7 @@ pub use remote_storage::{
     AzureConfig, Backend, CustomMetadataFields, DEFAULT_REMOTE_DIRECTORY, GcsConfig,
     MetadataTopicConfig, RemoteStorageConfig, S3Config, Secret,
 };
-pub use safety::{Feature, IMPLEMENTED, refuse_unsafe};
+pub use safety::{Feature, refuse_unsafe};
 pub use secrets::settings_of_file;
 pub use tiering::{
     REMOTE_LOG_METADATA_TOPIC, REMOTE_STORAGE_ID, RestoreState, Tiering, enables_tiering,

@@ -19,7 +19,7 @@ pub enum Feature {
 }
 
 /// What is implemented. A feature that gets done is added here, and its refusal is gone.
-pub const IMPLEMENTED: &[Feature] =
+pub(crate) const IMPLEMENTED: &[Feature] =
     &[Feature::Authorizer, Feature::Sasl, Feature::Tls, Feature::TieredStorage];
 
 /// Refuses a configuration that asks for protection this build does not have.

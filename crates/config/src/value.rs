@@ -51,7 +51,7 @@ impl KeyDef {
     /// Parses a stored setting, which another release or another broker may have accepted. Returns the value to use,
     /// and the error if the setting is invalid. The value is then `KeyDef::keeps` where the default could delete
     /// records, and otherwise `None`, which stands for the default.
-    pub fn parse_stored(&self, text: &str) -> (Option<Value>, Option<ConfigError>) {
+    pub(crate) fn parse_stored(&self, text: &str) -> (Option<Value>, Option<ConfigError>) {
         match self.parse(text) {
             Ok(value) => (Some(value), None),
             Err(problem) => (self.keeps.and_then(|keeps| self.parse(keeps).ok()), Some(problem)),

@@ -27,7 +27,7 @@ pub struct Page<T> {
 /// `GET overview`. It covers only the topics and groups that the caller may describe.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ClusterOverview {
+pub(crate) struct ClusterOverview {
     pub cluster: String,
     /// The node that responds.
     pub node: i32,
@@ -63,7 +63,7 @@ pub struct ClusterOverview {
 /// A health issue of the cluster or of one node.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct HealthFinding {
+pub(crate) struct HealthFinding {
     /// Whether the issue makes client requests fail.
     #[serde(rename = "grave")]
     pub critical: bool,

@@ -5,9 +5,6 @@ use ottla_protocol::{ErrorCode, Uuid};
 
 use crate::partitioner::partition_for;
 
-/// The first FindCoordinator version with share coordinator keys (KIP-932).
-const SHARE_FROM: i16 = 6;
-
 /// The type of coordinator that a FindCoordinator request looks up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CoordinatorKind {
@@ -20,19 +17,6 @@ pub enum CoordinatorKind {
 }
 
 impl CoordinatorKind {
-    /// Decodes the `key_type` field of a FindCoordinator request.
-    ///
-    /// # Errors
-    /// INVALID_REQUEST if the key type is unknown or too new for `api_version`.
-    pub fn from_key_type(key_type: i8, api_version: i16) -> Result<Self, ErrorCode> {
-        match key_type {
-            0 => Ok(Self::Group),
-            1 => Ok(Self::Transaction),
-            2 if api_version >= SHARE_FROM => Ok(Self::Share),
-            _ => Err(ErrorCode::InvalidRequest),
-        }
-    }
-
     /// The internal topic whose partition leaders are the coordinators.
     #[must_use]
     pub const fn topic(self) -> &'static str {
@@ -71,24 +55,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn key_types_and_keys_are_checked_as_in_the_error_matrix() {
+    fn keys_are_checked_as_in_the_error_matrix() {
+        use CoordinatorKind::{Group, Share, Transaction};
         let invalid = Err(ErrorCode::InvalidRequest);
-        for (key_type, version, key, want) in [
-            (0, 6, "a", Ok(47)),
-            (0, 3, "", Ok(0)),
-            (1, 6, "", Ok(0)),
-            (9, 6, "a", invalid),
-            (-1, 6, "a", invalid),
-            (2, 6, "g1", invalid),
-            (2, 6, "g1:x:0", invalid),
-            (2, 6, "g1:AiTeuvKeRnmqODwOKfhf8w:x", invalid),
-            (2, 6, "g1:AiTeuvKeRnmqODwOKfhf8w:0:0", invalid),
-            (2, 5, "sg:AiTeuvKeRnmqODwOKfhf8w:0", invalid),
-            (2, 6, "sg:AiTeuvKeRnmqODwOKfhf8w:0", Ok(15)),
+        for (kind, key, want) in [
+            (Group, "a", Ok(47)),
+            (Group, "", Ok(0)),
+            (Transaction, "", Ok(0)),
+            (Share, "g1", invalid),
+            (Share, "g1:x:0", invalid),
+            (Share, "g1:AiTeuvKeRnmqODwOKfhf8w:x", invalid),
+            (Share, "g1:AiTeuvKeRnmqODwOKfhf8w:0:0", invalid),
+            (Share, "sg:AiTeuvKeRnmqODwOKfhf8w:0", Ok(15)),
         ] {
-            let found = CoordinatorKind::from_key_type(key_type, version)
-                .and_then(|kind| kind.partition(key, 50));
-            assert_eq!(found, want, "type {key_type} v{version} {key:?}");
+            assert_eq!(kind.partition(key, 50), want, "{kind:?} {key:?}");
         }
     }
 }

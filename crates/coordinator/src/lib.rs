@@ -45,40 +45,37 @@ mod transaction;
 mod type_conflicts;
 mod uncommitted;
 
-pub use command::GroupUndo;
 pub use config::GroupTime;
 pub use consumer::{Assignor, TopicFilter};
 pub use find::CoordinatorKind;
-pub use machine::{
-    CommandContext, LogPosition, LogRecord, Machine, Output, Ticket, coordinator_error,
-};
+pub use machine::{CommandContext, LogPosition, LogRecord, Machine, Output, Ticket};
 pub use offset_fetch::{offset_fetch_groups, offset_fetch_response};
-pub use partitioner::{java_string_hash, partition_for};
+pub use partitioner::partition_for;
 pub use records::ReplayError;
 pub use share::{
     Acknowledge, Acquire, AcquireMode, Acquired, DeadLetters, DeliveryState, ShareChange,
     ShareGroupState, ShareKey, ShareLimits, SharePartition, ShareState, StateBatch,
 };
-pub use summary::{CommittedAt, GroupSummary, ReplicatedOffset};
+pub use summary::GroupSummary;
 pub use transaction::{
     AddPartitions, MarkerOutcome, MarkerResults, Markers, MarkersId, TimedOut, TopicPartition,
     TransactionFilter, TransactionState,
 };
 
-pub use crate::{
-    command::{GroupCoordinatorAction, GroupOperation, GroupResponse, SharePartitionsUpdate},
-    config::{
-        ConsumerGroupSettings, GroupCoordinatorConfig, ShareGroupSettings, StreamsGroupSettings,
-    },
-    events::{GroupEvent, GroupEventKind},
-    shard::GroupCoordinatorShard,
-    share::{
-        Acquisition, DeliveryFailures, RetryBackoff, ShareCoordinatorAction,
-        ShareCoordinatorConfig, ShareCoordinatorShard, ShareStateOperation, ShareStateRequest,
-        UnfinishedRecords, WaitingRecords,
-    },
-    transaction::{
-        TransactionCoordinatorAction, TransactionCoordinatorConfig, TransactionCoordinatorShard,
-        TransactionOperation, TransactionResponse,
-    },
+pub use crate::command::{
+    GroupCoordinatorAction, GroupOperation, GroupResponse, SharePartitionsUpdate,
+};
+pub use crate::config::{
+    ConsumerGroupSettings, GroupCoordinatorConfig, ShareGroupSettings, StreamsGroupSettings,
+};
+pub use crate::events::GroupEventKind;
+pub use crate::shard::GroupCoordinatorShard;
+pub use crate::share::{
+    Acquisition, DeliveryFailures, RetryBackoff, ShareCoordinatorAction, ShareCoordinatorConfig,
+    ShareCoordinatorShard, ShareStateOperation, ShareStateRequest, UnfinishedRecords,
+    WaitingRecords,
+};
+pub use crate::transaction::{
+    TransactionCoordinatorAction, TransactionCoordinatorConfig, TransactionCoordinatorShard,
+    TransactionOperation, TransactionResponse,
 };

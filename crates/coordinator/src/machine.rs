@@ -240,7 +240,7 @@ impl<M: Machine> Output<M> {
 /// Maps an append error, a commit timeout or an unavailable shard to the error that the client
 /// gets, like Kafka's `CoordinatorOperationExceptionHelper`.
 #[must_use]
-pub fn coordinator_error(error: ErrorCode) -> ErrorCode {
+pub(crate) fn coordinator_error(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::NotEnoughReplicas

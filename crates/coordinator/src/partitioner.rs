@@ -2,7 +2,7 @@
 
 /// Computes Java's `String.hashCode`, which hashes UTF-16 code units with wrapping arithmetic.
 #[must_use]
-pub fn java_string_hash(text: &str) -> i32 {
+pub(crate) fn java_string_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0, |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(unit.into()))
 }
 

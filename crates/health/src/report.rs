@@ -78,7 +78,7 @@ pub struct WireReport {
 impl NodeReport {
     /// The paths of the offline log directories.
     #[must_use]
-    pub fn failed_directories(&self) -> Vec<String> {
+    pub(crate) fn failed_directories(&self) -> Vec<String> {
         self.directories.iter().filter(|dir| dir.is_failed).map(|dir| dir.path.clone()).collect()
     }
 }

@@ -11,7 +11,7 @@ use crate::image::{ConfigMap, ConfigResource, Image};
 /// A node's effective configuration: the static `file`, overridden by the cluster-wide and then the
 /// per-broker dynamic configs in `image`.
 #[must_use]
-pub fn effective_broker(file: &BrokerConfig, image: &Image, id: BrokerId) -> BrokerConfig {
+pub(crate) fn effective_broker(file: &BrokerConfig, image: &Image, id: BrokerId) -> BrokerConfig {
     let values = |resource| image.config(&resource).cloned().unwrap_or_default();
     let (effective, _) = file
         .with_dynamic(values(ConfigResource::default_broker()), values(ConfigResource::broker(id)));

@@ -124,19 +124,19 @@ impl MetadataVersion {
 
     /// Whether an ISR shrink leaves the leader epoch unchanged.
     #[must_use]
-    pub const fn skips_leader_epoch_bump_on_shrink(self) -> bool {
+    pub(crate) const fn skips_leader_epoch_bump_on_shrink(self) -> bool {
         self.0 >= 12
     }
 
     /// Whether metadata transactions (KIP-868) are supported.
     #[must_use]
-    pub const fn has_transactions(self) -> bool {
+    pub(crate) const fn has_transactions(self) -> bool {
         self.0 >= 13
     }
 
     /// Whether the metadata log can store delegation tokens.
     #[must_use]
-    pub const fn has_delegation_tokens(self) -> bool {
+    pub(crate) const fn has_delegation_tokens(self) -> bool {
         self.0 >= 14
     }
 
@@ -160,7 +160,7 @@ impl MetadataVersion {
 
     /// Whether partition records have the ELR fields (KIP-966).
     #[must_use]
-    pub const fn has_elr(self) -> bool {
+    pub(crate) const fn has_elr(self) -> bool {
         self.0 >= 23
     }
 
@@ -172,19 +172,19 @@ impl MetadataVersion {
 
     /// Whether an ACL's host may be a CIDR block.
     #[must_use]
-    pub const fn has_host_blocks(self) -> bool {
+    pub(crate) const fn has_host_blocks(self) -> bool {
         self.0 >= 32
     }
 
     /// Whether controllers can be unregistered.
     #[must_use]
-    pub const fn has_controller_unregistration(self) -> bool {
+    pub(crate) const fn has_controller_unregistration(self) -> bool {
         self.0 >= 33
     }
 
     /// The version in which RegisterBrokerRecord is written.
     #[must_use]
-    pub const fn register_broker_record(self) -> i16 {
+    pub(crate) const fn register_broker_record(self) -> i16 {
         match self.0 {
             30.. => 4,
             17.. => 3,

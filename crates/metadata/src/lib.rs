@@ -50,24 +50,28 @@ mod synced_topics;
 mod tokens;
 mod unreadable_replicas;
 
-pub use command::{CommandContext, ControllerError, MutationQuota, QuotaExceeded};
-pub use commands::fence_duplicates;
-pub use configs::effective_broker;
+pub use command::{
+    CommandContext, ControllerCommand, ControllerResponse, ControllerResult, MutationQuota,
+    QuotaExceeded,
+};
+pub use commands::{fence_duplicates, scram_record};
 pub use controller::{Controller, ControllerConfig};
 pub use damaged_replicas::DamagedReplicas;
 pub use disk_report::{DiskCondition, DiskReport};
 pub use early_fencing::Veto;
 pub use election::min_isr;
-pub use healing::PlanningTask;
+pub use healing::{PlanningMode, PlanningTask};
+pub use image::convert::acl_record;
 pub use image::{
     BrokerRegistration, ConfigMap, ConfigResource, ControllerRegistration, DelegationToken, Image,
-    LeaderRecovery, Listener, PartitionImage, ProducerIdBlock, Provenance, QuotaEntity,
-    ReplayError, Revision, ScramCredential, Tenure, TopicImage, TopicNames, VersionRange,
+    LeaderRecovery, Listener, MetadataDelta, PartitionImage, Provenance, QuotaEntity, ReplayError,
+    Revision, ScramCredential, Tenure, TopicImage, TopicNames, VersionRange,
 };
 pub use loader::Loader;
 pub use log_report::LogReport;
 pub use metadata_end::MetadataEnd;
 pub use random::{Random, SplitMix64};
+pub use record::VersionedRecord;
 pub use recovery_history::{PastRecovery, RecoveryHistory};
 pub use remote_tombstones::RemoteTombstone;
 pub use restored_topic::RestoredTopic;
@@ -75,11 +79,3 @@ pub use storage_report::StorageReport;
 pub use synced_topics::SyncedTopics;
 pub use tokens::token_hmac;
 pub use unreadable_replicas::{Demand, UnreadableReplicas};
-pub use {
-    command::{ControllerCommand, ControllerResponse, ControllerResult, EncodedCommand},
-    commands::scram_record,
-    healing::{HealingResult, PlanningMode},
-    image::MetadataDelta,
-    image::convert::acl_record,
-    record::VersionedRecord,
-};

@@ -9,7 +9,7 @@ pub const INTERNAL_TOPICS: [&str; 3] =
 
 /// The maximum length of a topic name. The limit leaves space for the partition number in the name
 /// of a partition's directory.
-pub const NAME_LENGTH_MAX: usize = 249;
+pub(crate) const NAME_LENGTH_MAX: usize = 249;
 
 /// The reason why a topic name is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -63,7 +63,7 @@ pub fn is_internal_topic(name: &str) -> bool {
 /// character. Two topics with the same result must not coexist, because their metric names would
 /// collide.
 #[must_use]
-pub fn collision_key(name: &str) -> Option<String> {
+pub(crate) fn collision_key(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }
 

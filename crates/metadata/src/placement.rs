@@ -13,7 +13,7 @@ pub const UNASSIGNED_DIRECTORY: Uuid = Uuid::ONE;
 /// The placeholder directory id of a replica that was created before log directories had ids.
 pub const MIGRATING_DIRECTORY: Uuid = Uuid::ZERO;
 /// Directory ids below this number are reserved.
-pub const RESERVED_DIRECTORIES: u128 = 100;
+pub(crate) const RESERVED_DIRECTORIES: u128 = 100;
 
 /// The reason why the controller cannot assign new replicas to brokers.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -84,7 +84,7 @@ pub fn place(
 /// uncordoned directory, that directory is used. Otherwise, the replica stays unassigned until the
 /// broker reports which directory it chose (KIP-858).
 #[must_use]
-pub fn default_directory(broker: Option<&BrokerRegistration>) -> Uuid {
+pub(crate) fn default_directory(broker: Option<&BrokerRegistration>) -> Uuid {
     let Some(broker) = broker else { return UNASSIGNED_DIRECTORY };
     let cordoned = broker.cordoned_dirs.as_deref().unwrap_or_default();
     let mut open = broker.log_dirs.iter().filter(|dir| !cordoned.contains(dir));

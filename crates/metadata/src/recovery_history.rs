@@ -45,7 +45,7 @@ impl RecoveryHistory {
     /// The incarnation id of a broker that took no part in a recovery, until it registers again.
     pub const ABSENT_BROKER: Uuid = Uuid(*b"missed-recovery!");
     /// The limit on `kept_topics`; the oldest are dropped.
-    pub const KEPT_TOPICS_MAX: usize = 1000;
+    pub(crate) const KEPT_TOPICS_MAX: usize = 1000;
 
     /// Reads the history of `image`.
     #[must_use]

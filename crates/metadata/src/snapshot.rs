@@ -14,7 +14,7 @@ use crate::record::VersionedRecord;
 /// # Errors
 ///
 /// Stops at the first error of `sink`, and returns it.
-pub fn for_each_record<E>(
+pub(crate) fn for_each_record<E>(
     image: &Image,
     mut sink: impl FnMut(VersionedRecord) -> Result<(), E>,
 ) -> Result<(), E> {

@@ -29,7 +29,7 @@ pub mod verify;
 mod visibility;
 pub mod wait;
 
-pub use coverage::{Coverage, MissingTopic};
+pub use coverage::Coverage;
 pub use selection::{Selection, TopicSelection};
 
 /// Groups the consecutive entries of each topic, as requests list them.

@@ -56,11 +56,11 @@ pub use connection::{
     Acceptor, CloseReason, Connection, ConnectionId, ConnectionInfo, FileSlice, FileSource, Part,
     Refusal,
 };
-pub use delay::{EventLoopDelays, run_blocking};
+pub use delay::run_blocking;
 pub use limits::{ConnectionLimits, ListenerLimits};
 pub use listener::{BoundListener, Settings};
 pub use metrics::{NetCounters, NetMetrics};
-pub use outbox::OUTBOX_BYTES;
+pub(crate) use outbox::OUTBOX_BYTES;
 pub use rates::ConnectionRate;
 pub use server::NetServer;
 pub use stalls::StallMonitor;

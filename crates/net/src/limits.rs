@@ -246,7 +246,7 @@ mod tests {
             per_ip_overrides: BTreeMap::from([(b, 2)]),
             ..ConnectionLimits::default()
         });
-        let admit = |ip| registry.admit(0, ip, &Waker::detached(), Instant::now());
+        let admit = |ip| registry.admit(0, ip, &Waker::default(), Instant::now());
         let first = admit(a);
         assert!(first.is_ok());
         assert_eq!(admit(a).err(), Some(Refusal::PerIp { limit: 1 }));

@@ -20,7 +20,7 @@ use crate::transport::Transport;
 
 /// Bytes of responses in memory that a connection collects before it writes them; no further frame
 /// is handed over while there are more, or while the client does not accept them.
-pub const OUTBOX_BYTES: usize = 256 << 10;
+pub(crate) const OUTBOX_BYTES: usize = 256 << 10;
 
 /// Parts of one vectored write.
 const SLICES_MAX: usize = 64;

@@ -1,8 +1,7 @@
 //! Waking a connection's task from any thread.
 
-use std::fmt;
 use std::sync::Arc;
-use std::task;
+use std::{fmt, task};
 
 use crate::sync::{AtomicBool, Mutex, Ordering};
 
@@ -18,12 +17,6 @@ struct State {
 }
 
 impl Waker {
-    /// A waker without a connection, for tests of the protocol side: see [`Waker::take`].
-    #[must_use]
-    pub fn detached() -> Self {
-        Self::default()
-    }
-
     /// Asks for a poll soon. Callable from any thread, also within the connection's own calls;
     /// never blocks for long, never runs the connection itself.
     pub fn wake(&self) {
@@ -34,7 +27,7 @@ impl Waker {
 
     /// Whether there was a wake since the last call.
     #[must_use]
-    pub fn take(&self) -> bool {
+    pub(crate) fn take(&self) -> bool {
         self.0.woken.load(Ordering::Relaxed) && self.0.woken.swap(false, Ordering::AcqRel)
     }
 

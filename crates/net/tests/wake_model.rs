@@ -111,7 +111,7 @@ fn run(waker: &Waker, task: &std::task::Waker) -> bool {
 #[test]
 fn a_wake_is_never_lost_between_registration_and_look() {
     loom::model(|| {
-        let waker = Waker::detached();
+        let waker = Waker::default();
         let runtime = Arc::new(Runtime(AtomicBool::new(false)));
         let task = std::task::Waker::from(runtime.clone());
         let others: Vec<_> = (0..2)
@@ -135,7 +135,7 @@ fn a_wake_is_never_lost_between_registration_and_look() {
 #[test]
 fn a_wake_after_the_close_does_nothing() {
     loom::model(|| {
-        let waker = Waker::detached();
+        let waker = Waker::default();
         let runtime = Arc::new(Runtime(AtomicBool::new(false)));
         waker.register(&std::task::Waker::from(runtime.clone()));
         waker.close();
@@ -270,7 +270,7 @@ fn no_wake_is_lost_while_another_thread_runs_or_aborts_the_head_of_the_queue() {
 fn a_waker_that_is_registered_once_loses_no_wake() {
     let id = runtime_id();
     loom::model(move || {
-        let (waker, mailbox) = (Waker::detached(), Arc::new(Mailbox::default()));
+        let (waker, mailbox) = (Waker::default(), Arc::new(Mailbox::default()));
         let (own_waker, own, mut is_first) = (waker.clone(), Arc::clone(&mailbox), true);
         let work = move |cx: &mut Context<'_>, _: &mut load::Stopwatch| {
             if std::mem::take(&mut is_first) {

@@ -28,7 +28,7 @@ use ottla_tiered::{ObjectStore, StoreError};
 
 use crate::cloud::Environment;
 pub use crate::diagnosis::Diagnosis;
-pub use crate::listing::ListedObject;
+pub(crate) use crate::listing::ListedObject;
 use crate::store::Store;
 pub use crate::update::Conditions;
 

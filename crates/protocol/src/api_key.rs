@@ -67,7 +67,7 @@ impl ApiKey {
 
     /// Whether this version has compact lengths and tagged fields (KIP-482).
     #[must_use]
-    pub fn is_flexible(self, version: i16) -> bool {
+    pub(crate) fn is_flexible(self, version: i16) -> bool {
         self.row().flexible_from.is_some_and(|from| version >= from)
     }
 

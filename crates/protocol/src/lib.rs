@@ -27,5 +27,5 @@ pub use bytestring::ByteString;
 pub use codec::Records;
 pub use error_code::ErrorCode;
 pub use log_record::MetadataRecord;
-pub use records::{crc32c, crc32c_append, crc32c_combine};
-pub use uuid::{InvalidUuid, Uuid};
+pub use records::{crc32c, crc32c_append};
+pub use uuid::Uuid;

@@ -22,7 +22,7 @@ use crate::voters::ReplicaKey;
 
 /// The highest epoch accepted in an election message. Epochs are 32-bit and never decrease, so a
 /// request with `i32::MAX` would otherwise prevent all future elections.
-pub const EPOCH_MAX: LeaderEpoch = LeaderEpoch(i32::MAX / 2);
+pub(crate) const EPOCH_MAX: LeaderEpoch = LeaderEpoch(i32::MAX / 2);
 
 /// A voter that loses its leader starts an election after `ELECTION_DELAY`, plus `ELECTION_STAGGER`
 /// for each voter with a lower id. The different delays avoid split votes.

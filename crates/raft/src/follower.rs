@@ -194,7 +194,7 @@ impl Quorum {
 
     /// Whether fetch `number` is still the current fetch. Responses to other fetches are ignored.
     #[must_use]
-    pub fn is_awaited(&self, number: u64) -> bool {
+    pub(crate) fn is_awaited(&self, number: u64) -> bool {
         self.fetch.in_flight == Some(number)
     }
 

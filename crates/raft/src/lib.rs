@@ -52,19 +52,16 @@ mod tests;
 mod voters;
 
 pub use action::{
-    Action, Append, ControlBatch, Ids, Input, RaftError, ResignReason, Start, VoterSource,
+    Action, Append, ControlBatch, Input, RaftError, ResignReason, Start, VoterSource,
 };
-pub use control::{
-    ControlError, ControlPlace, ControlRecord, decode_control, encode_control, snapshot_header,
-};
-pub use election::EPOCH_MAX;
+pub use control::{ControlPlace, ControlRecord, decode_control, encode_control, snapshot_header};
 pub use follower::{FetchAction, FetchFailure, Fetched, OutboundFetch};
-pub use membership::{VoterChange, VoterChangeError};
+pub use membership::VoterChange;
 pub use message::{
     Address, BeginEpochRequest, EndEpochRequest, OutboundRequest, RaftRequest, RaftResponse,
     Rejection, RequestOutcome, VoteRequest, VoteResult,
 };
 pub use node::{Description, Quorum, QuorumConfig, ReplicaDescription, Timing};
 pub use progress::{FetchValidation, LogFacts, OBSERVERS_MAX, SnapshotKey};
-pub use quorum_state::{InvalidQuorumState, QuorumState};
+pub use quorum_state::QuorumState;
 pub use voters::{Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter, VoterSet};

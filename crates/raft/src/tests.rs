@@ -6,6 +6,7 @@ use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset, Timesta
 use ottla_protocol::{ErrorCode, Uuid};
 
 use super::*;
+use crate::membership::VoterChangeError;
 
 const ME: ReplicaKey = ReplicaKey { id: BrokerId(1), directory_id: Uuid::from_u128(7777) };
 

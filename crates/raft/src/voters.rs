@@ -109,7 +109,7 @@ impl VoterSet {
 
     /// Whether `key` is the only voter.
     #[must_use]
-    pub fn is_only(&self, key: ReplicaKey) -> bool {
+    pub(crate) fn is_only(&self, key: ReplicaKey) -> bool {
         self.len() == 1 && self.contains(key)
     }
 }

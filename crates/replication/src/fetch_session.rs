@@ -431,7 +431,7 @@ impl Fetcher {
     }
 
     /// Lists a partition in the next fetch although its position is unchanged, e.g. to send a new size limit.
-    pub fn resend(&mut self, key: PartitionKey) {
+    pub(crate) fn resend(&mut self, key: PartitionKey) {
         if self.partitions.get(&key).is_some_and(|f| !self.delayed.contains(&(f.until, key))) {
             self.changed.insert(key);
         }

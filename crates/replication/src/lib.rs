@@ -19,18 +19,17 @@ mod partitions;
 mod throttle;
 mod unreadable_followers;
 
-pub use fetch_delay::Followers;
 pub use fetch_session::{
     FetchPlan, FetchPosition, Fetcher, FollowerStep, PartitionKey, PartitionResponse,
 };
 pub use follower_fetch::{Fetched, RemoteBoundary, RemoteLogs};
 pub use isr::{
-    FollowerFetch, IdleFetches, IsrMember, IsrProposal, Leader, LeaderState, ProgressCheck,
-    SessionTime, alter_partition_command, alter_partition_errors,
+    FollowerFetch, IdleFetches, Leader, LeaderState, ProgressCheck, SessionTime,
+    alter_partition_command, alter_partition_errors,
 };
+pub(crate) use isr::{IsrMember, IsrProposal};
 pub use manager::{LocalLogs, ReplicaManager, STALLED_FETCH_BYTES};
 pub use pace::Pace;
 pub use partitions::{Partitions, TopicCounts, TopicReplicas};
 pub use throttle::Side;
-pub use unreadable_followers::UnreadableFollowers;
 pub use {follower_fetch::Truncation, manager::ReplicationJob};

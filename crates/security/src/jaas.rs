@@ -65,19 +65,6 @@ impl Module {
         }
     }
 
-    /// Parses a JAAS file and returns the only module of the first section in `names` that exists.
-    /// [`Section::find_in_file`] also supports several modules and system properties.
-    ///
-    /// # Errors
-    /// As for [`Module::parse`], or a value has a placeholder. A missing section yields `Ok(None)`.
-    pub fn find_in_file(text: &str, names: &[&str]) -> Result<Option<Self>, JaasError> {
-        match read_section(text, names, &|_| None)? {
-            None => Ok(None),
-            Some(mut modules) if modules.len() == 1 => Ok(modules.pop()),
-            Some(modules) => Err(JaasError::Modules(modules.len())),
-        }
-    }
-
     /// Whether this is Kafka's login module for a mechanism. The package may be omitted.
     fn serves(&self, mechanism: Mechanism) -> bool {
         let class = module_class(mechanism);
@@ -422,11 +409,14 @@ mod tests {
     fn a_file_has_sections() {
         let text = "Client { X required; };\n KafkaServer {\n  A required a=1;\n};\n \
                     external.KafkaServer { B required b=2; };";
-        let find = |names: &[&str]| Module::find_in_file(text, names).unwrap().map(|m| m.class);
+        let find = |names: &[&str]| {
+            let modules = read_section(text, names, &|_| None).unwrap();
+            modules.map(|modules| modules[0].class.clone())
+        };
         assert_eq!(find(&["external.KafkaServer", "KafkaServer"]).as_deref(), Some("B"));
         assert_eq!(find(&["internal.KafkaServer", "KafkaServer"]).as_deref(), Some("A"));
         assert_eq!(find(&["KafkaClient"]), None);
-        assert!(Module::find_in_file("KafkaServer { A required;", &[]).is_err());
+        assert!(Section::find_in_file("KafkaServer { A required;", &[], &|_| None).is_err());
     }
 
     fn section(modules: &str) -> Result<Section, JaasError> {
@@ -455,7 +445,7 @@ mod tests {
                 Err(want) => assert!(got.unwrap_err().to_string().contains(want), "{value}"),
             }
         }
-        assert!(Module::find_in_file("S { A required a=\"${b}\"; };", &["S"]).is_err());
+        assert!(Section::find_in_file("S { A required a=\"${b}\"; };", &["S"], &|_| None).is_err());
     }
 
     #[test]
@@ -480,7 +470,7 @@ mod tests {
         #[test]
         fn no_error_repeats_a_part_of_a_password(password in r#"(hidden|[ "';={}/*\\\né]|\$\{){0,10}"#) {
             let module = format!("PlainLoginModule required user_a=\"x{password}\";");
-            for error in [Section::parse(&module).err(), Module::find_in_file(&module, &[]).err()] {
+            for error in [Section::parse(&module).err(), Section::find_in_file(&module, &[], &|_| None).err()] {
                 prop_assert!(!error.is_some_and(|error| error.to_string().contains("hidden")));
             }
         }

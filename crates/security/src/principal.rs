@@ -4,7 +4,7 @@
 pub const ANONYMOUS: &str = "User:ANONYMOUS";
 
 /// The wildcard principal, with which an ACL applies to all principals.
-pub const EVERYBODY: &str = "User:*";
+pub(crate) const EVERYBODY: &str = "User:*";
 
 /// The principal of a user.
 #[must_use]

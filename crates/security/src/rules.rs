@@ -61,8 +61,8 @@ pub(crate) enum AclMatch<'a> {
 
 impl Rules {
     /// The number of ACLs.
-    #[must_use]
-    pub fn len(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn len(&self) -> usize {
         self.by_id.len()
     }
 
@@ -75,12 +75,6 @@ impl Rules {
     /// All ACLs, ordered by id.
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
         self.by_id.values().map(Arc::as_ref)
-    }
-
-    /// The ACL with this id.
-    #[must_use]
-    pub fn get(&self, id: Uuid) -> Option<&Acl> {
-        self.by_id.get(&id).map(Arc::as_ref)
     }
 
     /// The ACLs with the same resource pattern and principal as `acl`.

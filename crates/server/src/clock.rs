@@ -19,7 +19,7 @@ impl Clock {
 
     /// The current monotonic and wall time.
     #[must_use]
-    pub fn now(&self) -> Now {
+    pub(crate) fn now(&self) -> Now {
         self.at(Instant::now())
     }
 
@@ -32,14 +32,14 @@ impl Clock {
 
     /// Converts an instant to the broker's monotonic time.
     #[must_use]
-    pub fn monotonic(&self, instant: Instant) -> Monotonic {
+    pub(crate) fn monotonic(&self, instant: Instant) -> Monotonic {
         Monotonic::default().plus(instant.saturating_duration_since(self.zero))
     }
 
     /// Converts a monotonic time to an instant; `None` for [`Monotonic::NEVER`] and on overflow. A thread
     /// that sleeps until the instant never wakes before `at`.
     #[must_use]
-    pub fn instant(&self, at: Monotonic) -> Option<Instant> {
+    pub(crate) fn instant(&self, at: Monotonic) -> Option<Instant> {
         match at {
             Monotonic::NEVER => None,
             Monotonic(micros) => self.zero.checked_add(Duration::from_micros(micros)),

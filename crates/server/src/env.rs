@@ -43,7 +43,7 @@ use crate::security::tls::TlsKeys;
 const BLOCKED_AFTER: Duration = Duration::from_secs(2);
 
 /// The [`Env`] of a real node. It owns the job threads, the timer threads and the connections to other nodes.
-pub struct RealEnv {
+pub(crate) struct RealEnv {
     clock: Clock,
     job_queues: JobQueues,
     timer: Arc<Timer>,
@@ -133,7 +133,7 @@ impl RealEnv {
     ///
     /// # Errors
     /// A thread cannot be started.
-    pub fn attach(&self, broker: &Arc<Broker>) -> io::Result<()> {
+    pub(crate) fn attach(&self, broker: &Arc<Broker>) -> io::Result<()> {
         self.job_queues.attach(broker);
         self.peers.attach(broker);
         self.control_timers.iter().try_for_each(|timer| timer.start(broker))?;
@@ -148,7 +148,7 @@ impl RealEnv {
 
     /// Closes the connections to other nodes, stops the timers, runs the queued jobs and flushes the audit
     /// log. It does not wait for the operations of the object store.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         if let Some(health) = self.health.get() {
             health.stop();
         }
@@ -181,7 +181,7 @@ impl RealEnv {
 
     /// The clock that the broker reads.
     #[must_use]
-    pub fn clock(&self) -> Clock {
+    pub(crate) fn clock(&self) -> Clock {
         self.clock
     }
 }

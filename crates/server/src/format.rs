@@ -8,8 +8,9 @@ mod own_address;
 
 use std::path::Path;
 
-pub use advice::FormatCommand;
-pub use first_voters::{FirstVoters, InitialController};
+pub(crate) use advice::FormatCommand;
+pub use first_voters::FirstVoters;
+pub(crate) use first_voters::InitialController;
 use ottla_config::BrokerConfig;
 use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, write_batches};
 use ottla_metadata::bootstrap::feature_records;

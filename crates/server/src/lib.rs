@@ -44,14 +44,12 @@ mod testing;
 pub use clock::Clock;
 pub use config::{Loaded, Options, all_dirs};
 pub use descriptors::raise_open_files;
-pub use env::RealEnv;
 pub use env::disk::RealDisk;
 pub use error::StartError;
 pub use fail_stop::FailStop;
 pub use format::auto_format::format_for_start;
-pub use format::{FirstVoters, Format, FormatCommand, InitialController, format};
+pub use format::{FirstVoters, Format, format};
 pub use memory::cgroup_memory_limit;
-pub use network::acceptor::BrokerAcceptor;
 pub use ottla_broker::quorum::recovery;
 #[cfg(feature = "schema-registry")]
 pub use ottla_registry::OfflineRegistry;
@@ -59,6 +57,4 @@ pub use process::run::{Launch, run, run_loaded};
 pub use quorum_recovery::{Standalone, restored_node, stand_alone, stopped_node};
 pub use random::random_uuid;
 pub use server::{Node, runtime};
-pub use testing::{
-    Fixture, InitialTopics, TopicSpec, check_for_tests, test_defaults, with_test_defaults,
-};
+pub use testing::{Fixture, InitialTopics, TopicSpec, check_for_tests, with_test_defaults};

@@ -49,7 +49,7 @@ impl Fixture {
 ///
 /// Put them first in [`Options::overrides`](crate::Options::overrides), where later entries win.
 #[must_use]
-pub fn test_defaults() -> Vec<(String, String)> {
+pub(crate) fn test_defaults() -> Vec<(String, String)> {
     DEFAULTS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 

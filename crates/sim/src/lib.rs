@@ -50,7 +50,6 @@ mod traffic;
 mod violation;
 mod workload;
 
-pub use driver::env::SimEnv;
 pub use model::{Counts, Coverage, TieredCounts};
 pub use mutation::Mutation;
 pub use single_node::{Options, Outcome, run, simulate};

@@ -43,13 +43,6 @@ impl ColdRead {
     pub(crate) fn doubled_from(self, start: u64) -> Self {
         Self { len: self.len + self.position.saturating_sub(start), ..self }
     }
-
-    /// Whether `other` refers to the same range of the same file.
-    #[must_use]
-    pub fn is_same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.file, &other.file)
-            && (self.position, self.len) == (other.position, other.len)
-    }
 }
 
 impl fmt::Debug for ColdRead {

@@ -122,7 +122,7 @@ impl EpochCache {
 
     /// Removes the epochs that end at or before `start`, and raises the start offset of the epoch
     /// that contains `start`. Returns whether the cache changed.
-    pub fn truncate_from_start(&mut self, start: Offset) -> bool {
+    pub(crate) fn truncate_from_start(&mut self, start: Offset) -> bool {
         let after = self.entries.partition_point(|e| e.start_offset <= start);
         let Some(floor) = after.checked_sub(1) else { return false };
         let moved = self.entries.get_mut(floor).is_some_and(|entry| {
@@ -135,7 +135,7 @@ impl EpochCache {
     }
 
     /// Removes all entries.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.entries.clear();
     }
 }

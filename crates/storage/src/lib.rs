@@ -55,19 +55,16 @@ pub use config::{LocalRetention, OpenLog};
 pub use disk::{DirEntry, Disk, DiskFile, OpenMode, Space, VolumeId};
 pub use epochs::{EpochCache, EpochEntry};
 pub use error::{
-    AppendError, CaseConflict, ProducerStateError, ReadError, StorageError, is_out_of_files,
-    is_temporary,
+    AppendError, CaseConflict, ReadError, StorageError, is_out_of_files, is_temporary,
 };
 pub use first_copy::FirstCopy;
 pub use flush::{FlushWork, Flushed, SharedFlush};
 pub use location::LogDisk;
 pub use log::Log;
 pub use open_files::OpenFiles;
-pub use producers::{
-    CompletedTxn, ProducerBatch, ProducerState, TxnEnd, TxnMarker, Unverified, VerificationGuard,
-};
+pub use producers::{ProducerState, TxnEnd, TxnMarker, Unverified, VerificationGuard};
 pub use read::{LogReader, LogSlice, is_exhausted_at};
-pub use recovery::{Cut, RecoveryReport};
+pub use recovery::RecoveryReport;
 pub use renames::NamesWork;
 pub use repair::{RepairStatus, SegmentRepair};
 pub use scrub::{BatchLocation, CorruptBatch, Recheck, ScrubStart, SegmentScrub};
@@ -75,10 +72,10 @@ pub use search::FoundTimestamp;
 pub use tiered::{
     RemoteState, RetentionWait, SegmentAudit, SegmentCopy, SegmentIndexes, SegmentSummary,
 };
-pub use truncate::{DeleteWork, Retired};
+pub use truncate::DeleteWork;
 pub use txn_index::AbortedTxn;
 pub use unreadable::{UnreadablePage, UnreadablePages};
-pub use validate::{InvalidBatch, RejectedRecord, ValidatedBatch, framing_error, is_single_batch};
+pub use validate::{InvalidBatch, ValidatedBatch, framing_error, is_single_batch};
 pub use {
     append::mirror::MirrorBatches,
     config::LogSettings,

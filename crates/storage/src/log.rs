@@ -195,7 +195,7 @@ impl Log {
     /// Returns the first offset of the earliest transaction that is open, or whose marker is not
     /// yet below `high_watermark`.
     #[must_use]
-    pub fn first_unstable_offset(&self, high_watermark: Offset) -> Option<Offset> {
+    pub(crate) fn first_unstable_offset(&self, high_watermark: Offset) -> Option<Offset> {
         self.producers.first_unstable(high_watermark).map(|first| first.max(self.log_start))
     }
 

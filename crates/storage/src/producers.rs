@@ -37,13 +37,13 @@ pub struct ProducerBatch {
 impl ProducerBatch {
     /// Returns the offset of the batch's first record.
     #[must_use]
-    pub const fn first_offset(&self) -> Offset {
+    pub(crate) const fn first_offset(&self) -> Offset {
         self.last_offset.plus(-(self.offset_delta as i64))
     }
 
     /// Returns the sequence number of the batch's first record.
     #[must_use]
-    pub const fn first_sequence(&self) -> i32 {
+    pub(crate) const fn first_sequence(&self) -> i32 {
         sequence_plus(self.last_sequence, self.offset_delta.wrapping_neg())
     }
 }
@@ -155,7 +155,7 @@ pub struct TxnMarker {
 
 /// A transaction that had records and was ended by a marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CompletedTxn {
+pub(crate) struct CompletedTxn {
     /// The producer id.
     pub producer_id: ProducerId,
     /// Offset of the first record.

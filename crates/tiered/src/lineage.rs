@@ -36,7 +36,7 @@ impl Lineage {
     /// Returns the last offset of `segment` that belongs to this lineage. All earlier offsets of the segment
     /// then belong to it too. `None` if none at or above the log start offset does.
     #[must_use]
-    pub fn shared_end(&self, segment: &RemoteSegment) -> Option<Offset> {
+    pub(crate) fn shared_end(&self, segment: &RemoteSegment) -> Option<Offset> {
         let mut next_start = segment.end.plus(1);
         for entry in segment.epochs.iter().rev() {
             if let Some((start, end)) = self.range_of(entry.epoch) {
@@ -67,7 +67,7 @@ impl Lineage {
 
     /// Returns the epochs of the offsets `start..=end`, of which the first does not begin below `start`.
     #[must_use]
-    pub fn epochs_between(&self, start: Offset, end: Offset) -> Vec<EpochEntry> {
+    pub(crate) fn epochs_between(&self, start: Offset, end: Offset) -> Vec<EpochEntry> {
         let first = self.epochs.partition_point(|entry| entry.start_offset <= start);
         let entries = self.epochs.iter().skip(first.saturating_sub(1));
         let mut epochs: Vec<_> =

@@ -37,7 +37,7 @@ impl Default for RemoteLog {
 
 impl RemoteLog {
     /// Rebuilds the state that [`RemoteLog::segments`] and [`RemoteLog::deleted_through`] returned.
-    pub fn restore(
+    pub(crate) fn restore(
         segments: impl IntoIterator<Item = RemoteSegment>,
         deleted_through: Offset,
     ) -> Self {
@@ -49,7 +49,7 @@ impl RemoteLog {
 
     /// Applies an event. As in Kafka, a repeated or invalid transition and an update of an unknown segment
     /// change nothing: a former leader may write them at any time.
-    pub fn apply(&mut self, event: MetadataEvent) {
+    pub(crate) fn apply(&mut self, event: MetadataEvent) {
         match event {
             MetadataEvent::Add(segment) => {
                 if segment.state == SegmentState::CopyStarted && self.get(segment.id).is_none() {
@@ -124,7 +124,7 @@ impl RemoteLog {
 
     /// Returns the number of segments in every state.
     #[must_use]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.segments.len()
     }
 
@@ -191,7 +191,7 @@ impl RemoteLog {
     /// Only segments that lie wholly in the lineage count, because a new follower starts from the producer
     /// snapshot at the end of one. Unlike Kafka's highest remote offset, the result never skips a gap.
     #[must_use]
-    pub fn first_uncopied(&self, lineage: &Lineage) -> Offset {
+    pub(crate) fn first_uncopied(&self, lineage: &Lineage) -> Offset {
         self.first_uncopied_among(lineage, |_| true)
     }
 

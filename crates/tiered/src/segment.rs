@@ -24,7 +24,7 @@ pub enum SegmentState {
 impl SegmentState {
     /// Returns the state with Kafka's id `id`.
     #[must_use]
-    pub const fn from_id(id: i8) -> Option<Self> {
+    pub(crate) const fn from_id(id: i8) -> Option<Self> {
         match id {
             0 => Some(Self::CopyStarted),
             1 => Some(Self::CopyFinished),
@@ -36,7 +36,7 @@ impl SegmentState {
 
     /// Whether a segment may change from this state to `next`.
     #[must_use]
-    pub const fn may_become(self, next: Self) -> bool {
+    pub(crate) const fn may_become(self, next: Self) -> bool {
         matches!(
             (self, next),
             (Self::CopyStarted, Self::CopyFinished | Self::DeleteStarted)

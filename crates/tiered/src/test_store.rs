@@ -24,7 +24,7 @@ pub struct TestStore {
 
 impl TestStore {
     /// Runs the operations that are queued now, like one round trip, and returns their number.
-    pub fn run_queued(&self) -> usize {
+    pub(crate) fn run_queued(&self) -> usize {
         let operations = std::mem::take(&mut *self.queue.lock());
         let count = operations.len();
         for operation in operations {

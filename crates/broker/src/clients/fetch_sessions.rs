@@ -246,20 +246,9 @@ impl FetchSessions {
         self.len() == 0
     }
 
-    /// Creates a consumer's session for `partitions`, with an id drawn from `random`. Returns `None` if the cache is
-    /// full.
-    pub fn create(
-        &self,
-        partitions: IndexMap<FetchKey, SessionPartition, crate::Hasher>,
-        by_id: bool,
-        now: Monotonic,
-        random: impl Fn() -> u64,
-    ) -> Option<(i32, Arc<Mutex<Session>>)> {
-        self.create_for(false, partitions, by_id, now, random)
-    }
-
-    /// Like [`FetchSessions::create`]; a follower's session may evict a consumer's (KIP-227).
-    pub(crate) fn create_for(
+    /// Creates a session for `partitions`, with an id drawn from `random`. Returns `None` if the cache is full. A
+    /// follower's session may evict a consumer's (KIP-227).
+    pub(crate) fn create(
         &self,
         is_follower: bool,
         partitions: Cached,
@@ -289,22 +278,6 @@ impl FetchSessions {
         self.sessions.lock().by_id.remove(&id);
     }
 
-    /// Returns the session of an incremental request and advances its epoch.
-    ///
-    /// # Errors
-    /// FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, FETCH_SESSION_TOPIC_ID_ERROR.
-    pub fn resume(
-        &self,
-        id: i32,
-        epoch: i32,
-        by_id: bool,
-        now: Monotonic,
-    ) -> Result<Arc<Mutex<Session>>, ErrorCode> {
-        let session = self.find(id, &mut LastSession::default())?;
-        session.lock().advance_epoch(epoch, by_id, now)?;
-        Ok(session)
-    }
-
     /// Returns a cached session.
     pub(crate) fn find(
         &self,
@@ -327,8 +300,18 @@ impl FetchSessions {
 mod tests {
     use super::*;
 
+    fn resume_session(
+        sessions: &FetchSessions,
+        id: i32,
+        epoch: i32,
+        by_id: bool,
+        now: Monotonic,
+    ) -> Result<(), ErrorCode> {
+        sessions.find(id, &mut LastSession::default())?.lock().advance_epoch(epoch, by_id, now)
+    }
+
     fn create(sessions: &FetchSessions, at: u64, id: u64) -> Option<i32> {
-        let created = sessions.create(IndexMap::default(), true, Monotonic(at), || id << 33);
+        let created = sessions.create(false, IndexMap::default(), true, Monotonic(at), || id << 33);
         created.map(|(id, _)| id)
     }
 
@@ -337,7 +320,7 @@ mod tests {
         let sessions = FetchSessions::new(2);
         let id = create(&sessions, 0, 7).unwrap();
         assert_eq!(id, 7);
-        let resume = |epoch, by_id| sessions.resume(id, epoch, by_id, Monotonic(0)).map(|_| ());
+        let resume = |epoch, by_id| resume_session(&sessions, id, epoch, by_id, Monotonic(0));
         assert_eq!(resume(9, true), Err(ErrorCode::InvalidFetchSessionEpoch));
         assert_eq!(resume(1, false), Err(ErrorCode::FetchSessionTopicIdError));
         assert_eq!(resume(1, true), Ok(()));
@@ -373,7 +356,7 @@ mod tests {
                 (key, SessionPartition { topic: None, want, told: Told::NOTHING })
             };
             sessions
-                .create((0..3).map(entry).collect(), false, Monotonic(at), || id << 33)
+                .create(false, (0..3).map(entry).collect(), false, Monotonic(at), || id << 33)
                 .is_some()
         };
         assert_eq!([create(0, 1), create(1, 2), create(120_000_000, 3)], [true, false, true]);
@@ -383,12 +366,10 @@ mod tests {
     fn a_follower_evicts_the_least_recent_consumer_but_no_follower() {
         let sessions = FetchSessions::new(2);
         let follow = |id: u64| {
-            sessions
-                .create_for(true, IndexMap::default(), true, Monotonic(9), || id << 33)
-                .is_some()
+            sessions.create(true, IndexMap::default(), true, Monotonic(9), || id << 33).is_some()
         };
         let exists = |id| {
-            sessions.resume(id, 5, true, Monotonic(9)).err()
+            resume_session(&sessions, id, 5, true, Monotonic(9)).err()
                 != Some(ErrorCode::FetchSessionIdNotFound)
         };
         assert_eq!([create(&sessions, 0, 2), create(&sessions, 1, 1)], [Some(2), Some(1)]);

@@ -22,9 +22,10 @@ pub(crate) mod transaction_connections;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-pub use activity::ClientActivity;
-pub use connection_info::{ConnectionInfo, HeartbeatSource, Software};
-pub use connections::{Client, Clients, ConnectionStats};
+pub use connection_info::ConnectionInfo;
+pub(crate) use connection_info::Software;
+pub(crate) use connections::ConnectionStats;
+pub use connections::{Client, Clients};
 
 use self::admission::{Admission, AuthenticationQueues, DirectoryQueues, RecompressionQueues};
 use self::auto_topics::AutoTopics;

@@ -20,7 +20,7 @@ use ottla_storage::{
     StorageError,
 };
 
-pub use self::monitor::{CleanerStatus, UncleanableLogs};
+pub(crate) use self::monitor::CleanerStatus;
 use self::monitor::{Failure, Monitor};
 use super::blocked_workers::{BlockedWorkers, RunningSteps};
 use super::checkpoints::Checkpoints;

@@ -25,7 +25,7 @@ use super::{FlushListener, LogJob, id};
 const CHECKPOINT_INTERVAL_MS: i64 = 5000;
 
 /// The interval between checks for logs whose `flush.ms` has expired, in milliseconds.
-pub const FLUSH_CHECK_MS: i64 = 1000;
+pub(crate) const FLUSH_CHECK_MS: i64 = 1000;
 
 /// The times that pace a directory's background flushes.
 #[derive(Default)]

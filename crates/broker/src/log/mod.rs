@@ -57,9 +57,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use self::tasks::DirectoryWork;
-pub use cleaner::{CleanerStatus, UncleanableLogs};
-pub use disk_usage::DiskUsage;
-pub use flusher::FLUSH_CHECK_MS;
+pub(crate) use cleaner::CleanerStatus;
+pub(crate) use disk_usage::DiskUsage;
+pub(crate) use flusher::FLUSH_CHECK_MS;
 pub(crate) use known_topics::KnownTopics;
 pub(crate) use open::NewReplica;
 use ottla_config::TopicSettings;
@@ -74,7 +74,7 @@ use ottla_storage::{ColdRead, Disk, LogDisk, LogSettings, OpenFiles, UnreadableP
 pub use record_times::RecordTimes;
 pub(crate) use recovery::directories;
 pub(crate) use retention::Retention;
-pub use scrub::ScrubStatus;
+pub(crate) use scrub::ScrubStatus;
 pub use startup::{OpenTask, check_not_tiered};
 pub(crate) use tasks::BackgroundTask;
 pub use tasks::JobSequence;

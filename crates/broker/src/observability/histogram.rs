@@ -78,7 +78,7 @@ impl Times {
 
     /// Returns the sum of two snapshots.
     #[must_use]
-    pub fn plus(&self, other: &Self) -> Self {
+    pub(crate) fn plus(&self, other: &Self) -> Self {
         let mut sum = self.clone();
         sum.buckets.iter_mut().zip(&other.buckets).for_each(|(sum, count)| *sum += count);
         sum.sum_us += other.sum_us;

@@ -75,13 +75,13 @@ pub struct LogRead {
 impl LogRead {
     /// Returns a result with only an error.
     #[must_use]
-    pub const fn refused(error: ErrorCode) -> Self {
+    pub(crate) const fn refused(error: ErrorCode) -> Self {
         Self { high_watermark: Offset::NONE, log_start: Offset::ZERO, found: Err(error) }
     }
 }
 
 /// A chunk of a snapshot file.
-pub struct SnapshotPiece {
+pub(crate) struct SnapshotPiece {
     /// The size of the whole snapshot in bytes.
     pub size: u64,
     /// The bytes at the requested position.
@@ -153,7 +153,7 @@ impl MetadataQuorum {
     /// # Errors
     /// Fails for a wrong leader epoch, or with SNAPSHOT_NOT_FOUND, POSITION_OUT_OF_RANGE or
     /// KAFKA_STORAGE_ERROR. The bootstrap snapshot counts as not found, because it is not part of the log.
-    pub fn read_snapshot(
+    pub(crate) fn read_snapshot(
         &self,
         leader_epoch: LeaderEpoch,
         id: SnapshotKey,
@@ -195,7 +195,7 @@ impl MetadataQuorum {
     ///
     /// # Errors
     /// This node is not the leader, or its epoch differs.
-    pub fn check_leader(&self, epoch: LeaderEpoch) -> Result<(), ottla_raft::Rejection> {
+    pub(crate) fn check_leader(&self, epoch: LeaderEpoch) -> Result<(), ottla_raft::Rejection> {
         self.state.lock().raft.check_leader(epoch)
     }
 

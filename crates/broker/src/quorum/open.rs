@@ -37,7 +37,7 @@ const UNFLUSHED_BYTES_MAX: u64 = 64 << 20;
 const READ_BYTES: u32 = 1 << 20;
 
 /// The parameters for opening a [`MetadataQuorum`].
-pub struct OpenQuorum {
+pub(crate) struct OpenQuorum {
     /// The file system that holds the metadata log.
     pub disk: Arc<dyn Disk>,
     /// The node's unreadable pages, which the log manager reports and checks again.

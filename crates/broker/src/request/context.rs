@@ -64,7 +64,7 @@ impl RequestInfo {
 
 /// A broker's address and state, as advertised on one listener.
 #[derive(Debug, Clone)]
-pub struct BrokerEndpoint {
+pub(crate) struct BrokerEndpoint {
     /// The broker id.
     pub id: BrokerId,
     /// The broker's advertised host and port.
@@ -159,13 +159,13 @@ impl<'a> Context<'a> {
 
     /// Returns the request's API version.
     #[must_use]
-    pub fn version(&self) -> i16 {
+    pub(crate) fn version(&self) -> i16 {
         self.request.version
     }
 
     /// Returns the monotonic time `millis` from now. A negative value counts as 0.
     #[must_use]
-    pub fn deadline(&self, millis: i32) -> Monotonic {
+    pub(crate) fn deadline(&self, millis: i32) -> Monotonic {
         self.now.monotonic.plus_millis(i64::from(millis))
     }
 
@@ -173,13 +173,15 @@ impl<'a> Context<'a> {
     ///
     /// # Errors
     /// UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER.
-    pub fn partition(&self, topic: &str, index: i32) -> Result<Arc<Partition>, ErrorCode> {
+    pub(crate) fn partition(&self, topic: &str, index: i32) -> Result<Arc<Partition>, ErrorCode> {
         let topic = self.image.topic(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         self.partitions.find(topic, index)
     }
 
     /// Returns the id, the advertised endpoint on this listener and the rack of each unfenced broker.
-    pub fn endpoints(&self) -> impl Iterator<Item = (BrokerId, Endpoint, Option<ByteString>)> {
+    pub(crate) fn endpoints(
+        &self,
+    ) -> impl Iterator<Item = (BrokerId, Endpoint, Option<ByteString>)> {
         let live = self.all_endpoints().filter(|broker| !broker.is_fenced);
         live.map(|broker| (broker.id, broker.endpoint, broker.rack))
     }
@@ -195,7 +197,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns all registered brokers that have this listener, including fenced ones.
-    pub fn all_endpoints(&self) -> impl Iterator<Item = BrokerEndpoint> {
+    pub(crate) fn all_endpoints(&self) -> impl Iterator<Item = BrokerEndpoint> {
         let listener = &self.connection.listener;
         let node_id = self.cache.node_id();
         self.image.brokers().filter_map(move |broker| {
@@ -243,7 +245,7 @@ impl<'a> Context<'a> {
     /// Attaches a log slice to the response, and returns the value for its `records` field. The bytes are
     /// sent from the file when the response is written; small, recent slices are copied from the tail cache.
     #[must_use]
-    pub fn attach(&self, slice: LogSlice) -> Records {
+    pub(crate) fn attach(&self, slice: LogSlice) -> Records {
         if self.cached_bytes.get() < CACHED_BYTES_MAX
             && let Some(bytes) = slice.cached()
         {

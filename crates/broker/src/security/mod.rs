@@ -19,7 +19,7 @@ use ottla_protocol::ids::Offset;
 use ottla_runtime::Runtime;
 use ottla_security::sasl::{Hash, ScramKeys};
 use ottla_security::{Ask, Authorizer, Reason, Secret, SuperUsersError};
-pub use sasl::{Machine, Sasl, SaslError, login_modules};
+pub use sasl::{Machine, Sasl, login_modules};
 
 use crate::quorum::MetadataQuorum;
 

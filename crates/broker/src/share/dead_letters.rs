@@ -44,7 +44,7 @@ const REPORT_AFTER_MS: i64 = 15_000;
 const READ_RETRY_MS: i64 = 100;
 
 /// A step of writing dead letters that may block.
-pub struct DeadLetterWork {
+pub(crate) struct DeadLetterWork {
     scope: Scope,
     step: Step,
 }
@@ -136,7 +136,7 @@ impl DeadLetterWork {
 
     /// Returns the first share partition whose records this step handles.
     #[must_use]
-    pub fn key(&self) -> &ShareKey {
+    pub(crate) fn key(&self) -> &ShareKey {
         &self.scope.key
     }
 

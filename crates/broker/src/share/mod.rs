@@ -25,10 +25,9 @@ use std::sync::atomic::Ordering;
 use batch_indexes::BatchIndexes;
 pub(crate) use batches::Batches;
 use bytestring::ByteString;
-pub use dead_letters::DeadLetterWork;
 use dead_letters::DeadLetterWriter;
-pub(crate) use dead_letters::denial_message;
-pub use failures::FailureCounts;
+pub(crate) use dead_letters::{DeadLetterWork, denial_message};
+pub(crate) use failures::FailureCounts;
 use failures::Failures;
 use ottla_config::{GroupConfig, ShareRetryConfig, has_record_limit};
 use ottla_coordinator::{

@@ -87,7 +87,7 @@ impl FromStr for ResetTarget {
 impl TopicScope {
     /// Selects all partitions of a topic.
     #[must_use]
-    pub fn whole_topic(topic: String) -> Self {
+    pub(crate) fn whole_topic(topic: String) -> Self {
         Self { topic, partitions: Vec::new() }
     }
 
@@ -117,7 +117,7 @@ impl FromStr for TopicScope {
 
 impl OffsetReset {
     /// Explains why the new offset differs from the requested position.
-    pub fn note(&self) -> Option<String> {
+    pub(crate) fn note(&self) -> Option<String> {
         if let Some(requested) = self.outside {
             return Some(format!("offset {requested} is out of range"));
         }

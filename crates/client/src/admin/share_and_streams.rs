@@ -18,7 +18,7 @@ use crate::{Cluster, Coordinator, TopicPartition};
 
 /// A share group's position in one partition.
 #[derive(Debug, Clone, Copy)]
-pub struct SharePartitionOffset {
+pub(crate) struct SharePartitionOffset {
     /// The share-partition start offset: all earlier records are acknowledged or archived.
     pub start: i64,
     /// The number of records not yet acknowledged or archived, if the broker reports it.
@@ -177,7 +177,7 @@ impl Cluster {
 
     /// Returns the start offset and lag of a share group in each partition. Fails if the state of any
     /// partition is unavailable.
-    pub async fn list_share_group_offsets(
+    pub(crate) async fn list_share_group_offsets(
         &mut self,
         group: &str,
     ) -> Outcome<BTreeMap<TopicPartition, SharePartitionOffset>> {

@@ -130,7 +130,7 @@ impl Cluster {
 
     /// Sets the rate for throttled replicas on brokers. Skips fenced and unreachable brokers, which
     /// replicate nothing.
-    pub async fn set_throttle_rate(
+    pub(crate) async fn set_throttle_rate(
         &mut self,
         brokers: impl IntoIterator<Item = i32>,
         rate: i64,

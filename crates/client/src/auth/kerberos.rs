@@ -67,7 +67,7 @@ impl User {
 
     /// Creates a client whose key is in a keytab.
     #[must_use]
-    pub fn from_keytab(
+    pub(crate) fn from_keytab(
         path: Option<&str>,
         principal: &str,
         service: Option<&str>,
@@ -81,7 +81,7 @@ impl User {
     ///
     /// # Errors
     /// The credential cache is not a file.
-    pub fn from_cache(
+    pub(crate) fn from_cache(
         path: Option<&str>,
         service: Option<&str>,
         tickets: Arc<Tickets>,

@@ -34,7 +34,7 @@ impl DeliveryState {
 
     /// Whether the state is terminal, so that the start offset may advance past the record.
     #[must_use]
-    pub const fn is_final(self) -> bool {
+    pub(crate) const fn is_final(self) -> bool {
         matches!(self, Self::Acknowledged | Self::Archived)
     }
 }

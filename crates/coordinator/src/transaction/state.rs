@@ -52,7 +52,7 @@ impl TransactionState {
 
     /// Parses a state name, which is case-sensitive.
     #[must_use]
-    pub fn from_name(name: &str) -> Option<Self> {
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|state| state.name() == name)
     }
 

@@ -49,7 +49,7 @@ impl LeaderRecovery {
     /// Parses a leader recovery state from its number in a record or request; `None` if it is
     /// unknown.
     #[must_use]
-    pub const fn from_code(code: i8) -> Option<Self> {
+    pub(crate) const fn from_code(code: i8) -> Option<Self> {
         match code {
             0 => Some(Self::Recovered),
             1 => Some(Self::Recovering),
@@ -207,7 +207,7 @@ impl ControllerRegistration {
 
     /// Converts the registration to a RegisterControllerRecord.
     #[must_use]
-    pub fn to_record(&self) -> m::RegisterControllerRecord {
+    pub(crate) fn to_record(&self) -> m::RegisterControllerRecord {
         let end_point = |listener: &Listener| rc::ControllerEndpoint {
             name: text(&listener.name),
             host: text(&listener.host),
@@ -257,7 +257,7 @@ impl QuotaEntity {
 
     /// Builds the ClientQuotaRecord that sets a quota, or removes it if `value` is `None`.
     #[must_use]
-    pub fn to_record(&self, key: &str, value: Option<f64>) -> m::ClientQuotaRecord {
+    pub(crate) fn to_record(&self, key: &str, value: Option<f64>) -> m::ClientQuotaRecord {
         let part = |(kind, name): (&String, &Option<String>)| m::client_quota_record::EntityData {
             entity_type: text(kind),
             entity_name: name.as_deref().map(text),
@@ -285,7 +285,7 @@ impl ScramCredential {
 
     /// Converts the credential to a UserScramCredentialRecord.
     #[must_use]
-    pub fn to_record(&self, mechanism: i8, user: &str) -> m::UserScramCredentialRecord {
+    pub(crate) fn to_record(&self, mechanism: i8, user: &str) -> m::UserScramCredentialRecord {
         m::UserScramCredentialRecord {
             name: text(user),
             mechanism,
@@ -341,7 +341,7 @@ impl DelegationToken {
 
     /// Converts the token to a DelegationTokenRecord.
     #[must_use]
-    pub fn to_record(&self, id: &str) -> m::DelegationTokenRecord {
+    pub(crate) fn to_record(&self, id: &str) -> m::DelegationTokenRecord {
         m::DelegationTokenRecord {
             owner: text(&self.owner),
             requester: text(&self.requester),

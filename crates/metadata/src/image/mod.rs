@@ -360,7 +360,7 @@ impl Image {
 
     /// The state in the last ZkMigrationStateRecord, if the log had one.
     #[must_use]
-    pub fn zk_migration_state(&self) -> Option<i8> {
+    pub(crate) fn zk_migration_state(&self) -> Option<i8> {
         self.zk_migration_state
     }
 }

@@ -371,7 +371,7 @@ impl PartitionImage {
     /// Returns the log directory of each broker in `replicas`, the partition's new assignment. An
     /// existing replica keeps its directory, and a new replica gets `UNASSIGNED_DIRECTORY`.
     #[must_use]
-    pub fn directories_for(&self, replicas: &[BrokerId]) -> Vec<Uuid> {
+    pub(crate) fn directories_for(&self, replicas: &[BrokerId]) -> Vec<Uuid> {
         let unassigned = crate::placement::UNASSIGNED_DIRECTORY;
         replicas.iter().map(|id| self.directory_of(*id).unwrap_or(unassigned)).collect()
     }

@@ -83,20 +83,8 @@ impl Decoder {
 
     /// Bytes not read yet.
     #[must_use]
-    pub fn remaining(&self) -> usize {
+    pub(crate) fn remaining(&self) -> usize {
         self.end.saturating_sub(self.position)
-    }
-
-    /// Bytes read so far.
-    #[must_use]
-    pub fn position(&self) -> usize {
-        self.position
-    }
-
-    /// The bytes not read yet, as a slice of the frame.
-    #[must_use]
-    pub fn rest(&self) -> Bytes {
-        self.frame.slice(self.position..self.end)
     }
 
     /// Names the message in errors from here on.
@@ -230,7 +218,7 @@ impl Decoder {
     ///
     /// # Errors
     /// The elements claimed cannot fit in the bytes left, or an element is malformed.
-    pub fn vec<T: Element>(
+    pub(crate) fn vec<T: Element>(
         &mut self,
         version: i16,
         flexible: bool,
@@ -257,7 +245,7 @@ impl Decoder {
     ///
     /// # Errors
     /// The struct is malformed.
-    pub fn nullable<T: Element>(
+    pub(crate) fn nullable<T: Element>(
         &mut self,
         version: i16,
         flexible: bool,
@@ -275,7 +263,7 @@ impl Decoder {
     ///
     /// # Errors
     /// The struct is malformed.
-    pub fn tagged_nullable<T: Element>(
+    pub(crate) fn tagged_nullable<T: Element>(
         &mut self,
         version: i16,
         flexible: bool,
@@ -292,7 +280,11 @@ impl Decoder {
     ///
     /// # Errors
     /// It is null.
-    pub fn required<T>(&self, value: Option<T>, field: &'static str) -> Result<T, DecodeError> {
+    pub(crate) fn required<T>(
+        &self,
+        value: Option<T>,
+        field: &'static str,
+    ) -> Result<T, DecodeError> {
         value.ok_or_else(|| self.error(field, DecodeErrorKind::Null))
     }
 
@@ -300,7 +292,7 @@ impl Decoder {
     ///
     /// # Errors
     /// It is null and may not be.
-    pub fn null_if<T>(
+    pub(crate) fn null_if<T>(
         &self,
         allowed: bool,
         value: Option<T>,
@@ -317,7 +309,7 @@ impl Decoder {
     ///
     /// # Errors
     /// Too few bytes are left for the size.
-    pub fn begin_tag(&mut self) -> Result<Tag, DecodeError> {
+    pub(crate) fn begin_tag(&mut self) -> Result<Tag, DecodeError> {
         let id = self.uvarint(TAGS)?;
         let size = self.uvarint(TAGS)? as usize;
         if size > self.remaining() {
@@ -332,7 +324,7 @@ impl Decoder {
     ///
     /// # Errors
     /// Its content did not fill its size.
-    pub fn end_tag(&mut self, tag: Tag) -> Result<(), DecodeError> {
+    pub(crate) fn end_tag(&mut self, tag: Tag) -> Result<(), DecodeError> {
         let left = self.remaining();
         if left > 0 {
             return Err(self.error(TAGS, DecodeErrorKind::TagSize { tag: tag.id, left }));
@@ -345,7 +337,7 @@ impl Decoder {
     ///
     /// # Errors
     /// So many that they exceed the memory for this input.
-    pub fn keep_tag(
+    pub(crate) fn keep_tag(
         &mut self,
         tag: &Tag,
         unknown: &mut UnknownTaggedFields,
@@ -363,7 +355,7 @@ impl Decoder {
     /// # Errors
     /// They are malformed.
     #[inline(never)]
-    pub fn unknown_tags(&mut self) -> Result<UnknownTaggedFields, DecodeError> {
+    pub(crate) fn unknown_tags(&mut self) -> Result<UnknownTaggedFields, DecodeError> {
         let mut unknown = UnknownTaggedFields::default();
         for _ in 0..self.uvarint(TAGS)? {
             let tag = self.begin_tag()?;

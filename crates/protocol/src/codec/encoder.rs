@@ -123,7 +123,7 @@ impl Encoder {
     }
 
     /// Names the message and version in errors from here on.
-    pub fn set_message(&mut self, message: &'static str, version: i16) {
+    pub(crate) fn set_message(&mut self, message: &'static str, version: i16) {
         self.message = message;
         self.version = version;
     }
@@ -136,7 +136,7 @@ impl Encoder {
 
     /// The error of a field that this version does not have but that is set.
     #[cold]
-    pub fn not_in_version(&self, field: &'static str) -> EncodeError {
+    pub(crate) fn not_in_version(&self, field: &'static str) -> EncodeError {
         self.error(field, EncodeErrorKind::NotInVersion)
     }
 
@@ -218,7 +218,7 @@ impl Encoder {
     }
 
     /// Writes the null of bytes, records and arrays.
-    pub fn null(&mut self, flexible: bool) {
+    pub(crate) fn null(&mut self, flexible: bool) {
         if flexible {
             self.uvarint(0);
         } else {
@@ -300,14 +300,18 @@ impl Encoder {
     }
 
     /// Writes the number of tagged fields: `known` ones and the unknown ones that are kept.
-    pub fn tag_count(&mut self, known: u32, unknown: &UnknownTaggedFields) {
+    pub(crate) fn tag_count(&mut self, known: u32, unknown: &UnknownTaggedFields) {
         self.uvarint(known + unknown.as_slice().len() as u32);
     }
 
     /// Writes the kept unknown tagged fields whose tags are among `tags`: tags ascend on the wire, so
     /// known and unknown ones take turns.
     #[inline]
-    pub fn unknown_tags(&mut self, unknown: &UnknownTaggedFields, tags: RangeInclusive<u32>) {
+    pub(crate) fn unknown_tags(
+        &mut self,
+        unknown: &UnknownTaggedFields,
+        tags: RangeInclusive<u32>,
+    ) {
         if !unknown.is_empty() {
             self.write_unknown_tags(unknown, tags);
         }

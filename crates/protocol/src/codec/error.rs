@@ -86,7 +86,7 @@ pub enum DecodeErrorKind {
 
 /// The longest string, in bytes. Kafka has this limit in flexible versions too, although their
 /// lengths could be larger.
-pub const MAX_STRING: usize = i16::MAX as usize;
+pub(crate) const MAX_STRING: usize = i16::MAX as usize;
 
 /// A message that cannot be written in the version asked for.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -15,8 +15,8 @@ use bytes::Bytes;
 
 pub use decoder::{Decoder, Tag};
 pub use element::Element;
-pub use encoder::{Encoder, OpenTag};
-pub use error::{DecodeError, DecodeErrorKind, EncodeError, EncodeErrorKind, MAX_STRING};
+pub use encoder::Encoder;
+pub use error::{DecodeError, DecodeErrorKind, EncodeError, EncodeErrorKind};
 pub use inspect::{Inspect, Inspector};
 pub use types::{Encoded, Records, Splice, UnknownTaggedField, UnknownTaggedFields};
 

@@ -27,7 +27,7 @@ pub enum ControlType {
 impl ControlType {
     /// The type in the key.
     #[must_use]
-    pub const fn id(self) -> i16 {
+    pub(crate) const fn id(self) -> i16 {
         match self {
             Self::Abort => 0,
             Self::Commit => 1,
@@ -41,7 +41,7 @@ impl ControlType {
 
     /// The type with this id. Unknown types are to be skipped by readers.
     #[must_use]
-    pub const fn from_id(id: i16) -> Option<Self> {
+    pub(crate) const fn from_id(id: i16) -> Option<Self> {
         match id {
             0 => Some(Self::Abort),
             1 => Some(Self::Commit),

@@ -18,7 +18,7 @@ pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
 
 /// The CRC-32C of `a ++ b` from the CRCs of `a` and `b`, in O(log `b_len`) without the bytes.
 #[must_use]
-pub fn crc32c_combine(a: u32, b: u32, b_len: usize) -> u32 {
+pub(crate) fn crc32c_combine(a: u32, b: u32, b_len: usize) -> u32 {
     shift(a, b_len) ^ b
 }
 

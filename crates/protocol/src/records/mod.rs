@@ -29,19 +29,17 @@ mod walk;
 
 pub use builder::{BatchBuilder, BatchOptions, BuildError, recompress};
 pub use control::{ControlType, EndTxnMarker};
-pub use crc::{crc32_append, crc32c, crc32c_append, crc32c_combine};
+pub use crc::{crc32_append, crc32c, crc32c_append};
 pub use empty::{correct_empty_batch, correct_empty_batches, placeholder};
 pub use header::{
     BATCH_HEADER_LEN, BATCH_OVERHEAD, BatchError, BatchHeader, CRC_START, Compression, MAGIC_END,
     TimestampType, clear_producer, is_sequence_after, patch_header, patch_log_append_time,
     patch_max_timestamp, sequence_plus,
 };
-pub use indexed::{IndexError, IndexedBatch, OffsetRun};
+pub use indexed::{IndexError, IndexedBatch};
 pub use inflate::inflate;
 pub use legacy::LegacyMessage;
-pub use record::{Record, RecordHeader, RecordIter, records};
+pub use record::{Record, RecordHeader, records};
 pub use upconvert::{upconvert, upconvert_all};
-pub use view::{BatchView, Batches, EntryBounds, batches, entries, entry_bounds, magic_of};
-pub use walk::{
-    RecordError, RecordFacts, WalkLimits, WalkSummary, check_record_sizes, walk, walk_each,
-};
+pub use view::{BatchView, Batches, batches, entries, entry_bounds, magic_of};
+pub use walk::{RecordError, WalkLimits, WalkSummary, check_record_sizes, walk, walk_each};

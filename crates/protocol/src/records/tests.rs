@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 
+use super::view::EntryBounds;
 use super::*;
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 

@@ -140,13 +140,13 @@ impl Leader {
     /// Returns the first offset of this leader epoch. A high watermark below this offset may be lower than
     /// the one that the previous leader reported.
     #[must_use]
-    pub fn epoch_start(&self) -> Offset {
+    pub(crate) fn epoch_start(&self) -> Offset {
         self.epoch_start
     }
 
     /// Whether `id` is assigned a replica.
     #[must_use]
-    pub fn is_replica(&self, id: BrokerId) -> bool {
+    pub(crate) fn is_replica(&self, id: BrokerId) -> bool {
         self.state.replicas.contains(&id)
     }
 
@@ -209,7 +209,7 @@ impl Leader {
     /// Records that a follower's last fetch reported a full or hung disk, so it may not join the ISR. An ISR
     /// member is removed as soon as it lacks a record, without waiting for `replica.lag.time.max.ms`, but
     /// only if `min_isr` other members remain. Otherwise it stays: all disks may be slow, and it may keep up.
-    pub fn stalled(&mut self, id: BrokerId, min_isr: usize) {
+    pub(crate) fn stalled(&mut self, id: BrokerId, min_isr: usize) {
         let isr = &self.state.isr;
         let others = isr.iter().filter(|other| **other != id && !self.is_stalled(**other)).count();
         let is_needed = isr.contains(&id) && others < min_isr.min(self.state.replicas.len());
@@ -225,14 +225,18 @@ impl Leader {
 
     /// Returns the log start offset from a follower's last fetch.
     #[must_use]
-    pub fn log_start_of(&self, id: BrokerId) -> Option<Offset> {
+    pub(crate) fn log_start_of(&self, id: BrokerId) -> Option<Offset> {
         self.followers.get(&id).map(|progress| progress.log_start)
     }
 
     /// Returns the smallest log start offset of the leader and its live followers (KIP-107). A follower that
     /// has not fetched yet counts as offset 0, because it may still hold every record.
     #[must_use]
-    pub fn low_watermark(&self, log_start: Offset, is_live: impl Fn(BrokerId) -> bool) -> Offset {
+    pub(crate) fn low_watermark(
+        &self,
+        log_start: Offset,
+        is_live: impl Fn(BrokerId) -> bool,
+    ) -> Offset {
         let live = self.state.replicas.iter().filter(|id| **id != self.state.me && is_live(**id));
         // Skip followers outside the ISR with a full or hung disk: they cannot advance their log start
         // offset, and they learn the new one before they rejoin.
@@ -252,7 +256,7 @@ impl Leader {
 
     /// Whether the ISR has at least `min_isr` members, or all replicas if there are fewer.
     #[must_use]
-    pub fn has_quorum(&self, min_isr: usize) -> bool {
+    pub(crate) fn has_quorum(&self, min_isr: usize) -> bool {
         self.state.isr.len() >= min_isr.min(self.state.replicas.len())
     }
 

@@ -11,4 +11,4 @@ pub(crate) use alter_partition::Proposals;
 pub use alter_partition::{alter_partition_command, alter_partition_errors};
 pub use idle_fetches::{IdleFetches, SessionTime};
 pub use leader::{FollowerFetch, Leader, LeaderState, ProgressCheck};
-pub use shrink_expand::{IsrMember, IsrProposal};
+pub(crate) use shrink_expand::{IsrMember, IsrProposal};

@@ -95,13 +95,13 @@ impl Leader {
 
     /// Whether a proposal that is based on this partition epoch is still undecided.
     #[must_use]
-    pub fn is_proposing(&self, partition_epoch: i32) -> bool {
+    pub(crate) fn is_proposing(&self, partition_epoch: i32) -> bool {
         self.proposed.is_some() && self.state.partition_epoch == partition_epoch
     }
 
     /// Whether the controller may have changed the ISR without this leader's knowledge.
     #[must_use]
-    pub const fn has_undecided_proposal(&self) -> bool {
+    pub(crate) const fn has_undecided_proposal(&self) -> bool {
         self.proposed.is_some()
     }
 
@@ -112,7 +112,7 @@ impl Leader {
     }
 
     /// Bars each follower from joining the ISR until its next fetch, as its known broker epoch may be stale.
-    pub fn await_fetches(&mut self) {
+    pub(crate) fn await_fetches(&mut self) {
         self.followers.values_mut().for_each(|progress| progress.may_join = false);
     }
 }

@@ -194,7 +194,7 @@ impl Directory {
     }
 
     /// Whether this is `metadata.log.dir`.
-    pub fn has_metadata_log(&self) -> bool {
+    pub(crate) fn has_metadata_log(&self) -> bool {
         self.path == self.node.metadata
     }
 

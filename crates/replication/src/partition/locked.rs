@@ -31,7 +31,8 @@ impl Partition {
 }
 
 impl LockedPartition<'_> {
-    /// Like [`Partition::on_append`]. A removed replica takes no waiter, because it would never fire it.
+    /// Wakes `waiter` on the next append, or on another change that affects a follower's fetch response. A new high
+    /// watermark alone does not wake it: followers learn the value with their next records. A removed replica takes no waiter, because it would never fire it.
     pub fn on_append(&mut self, waiter: &Arc<Waiter>) {
         if self.state.removed.is_none() {
             self.state.append_waiters.register(waiter);

@@ -22,7 +22,7 @@ mod role;
 mod takeover;
 
 pub use append::AppendOutcome;
-pub use directory::{Directory, DirtyFlags, NodeDirs, PartitionId, Purpose, is_directory_id};
+pub use directory::{Directory, NodeDirs, PartitionId, Purpose, is_directory_id};
 pub use error::{PartitionError, RemovalReason};
 pub use flush::Unsynced;
 pub(crate) use follower::{FetchPrerequisite, FollowerLog, LeaderOffsets};
@@ -417,12 +417,6 @@ impl Partition {
         let start = state.after_truncation(state.log.released_end());
         let first = state.log.segment_bases().next().unwrap_or(Offset::ZERO);
         (start > first || state.log.is_retiring() || state.log.is_tiered()).then_some(start)
-    }
-
-    /// Wakes `waiter` on the next append, or on another change that affects a follower's fetch response. A
-    /// new high watermark alone does not wake it: followers learn the value with their next records.
-    pub fn on_append(&self, waiter: &Arc<Waiter>) {
-        self.state.lock().append_waiters.register(waiter);
     }
 
     /// Wakes `waiter` within the next [`APPENDS_PER_WAKE`] appends, to fetch several batches at once.

@@ -169,7 +169,7 @@ impl Partition {
     }
 
     /// Returns true if no load into the page cache is running; the caller must then run
-    /// [`Partition::load_cold`]. Every load wakes the waiters of [`Partition::on_append`] and
+    /// [`Partition::load_cold`]. Every load wakes the waiters of [`super::LockedPartition::on_append`] and
     /// [`Partition::on_commit`] when it ends.
     pub fn begin_cold_read(&self) -> bool {
         !self.is_loading_cold.swap(true, Ordering::AcqRel)

@@ -14,7 +14,7 @@ use super::registry::{Key, Lookup};
 use crate::IsLate;
 
 /// Sends a GET request to the registry as the user. Returns the body, or the error message.
-pub type UserRequest<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, String>;
+pub(crate) type UserRequest<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, String>;
 
 /// The digest of each schema that a lookup has loaded, by its path.
 pub(super) type Served = BTreeMap<String, Option<u64>>;

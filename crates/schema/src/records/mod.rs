@@ -26,14 +26,14 @@ use std::sync::Arc;
 use ottla_protocol::ids::Monotonic;
 
 use access::Authorizer;
-pub use access::{Permissions, UserRequest};
+pub use access::Permissions;
 pub use avro::uuid;
 pub use client::{Client, LookupError, Source, encode_subject};
 pub use encoder::{Encoded, Encoder, SchemaVersion};
 use load::Loaded;
 pub use load::{REFERENCE_DEPTH_MAX, REFERENCES_MAX};
 pub use registry::Registry;
-pub use unframed::{ReadImport, UnframedDecoder};
+pub use unframed::UnframedDecoder;
 
 use crate::IsLate;
 pub use crate::json_schema::PatternEngine;

@@ -11,7 +11,7 @@ use crate::budget::Budget;
 use crate::{Format, IsLate, Origin, Sources, protobuf};
 
 /// Returns the text of the file that a Protobuf schema imports under a path; `None` if there is no such file.
-pub type ReadImport<'a> = &'a dyn Fn(&str) -> Result<Option<String>, String>;
+pub(crate) type ReadImport<'a> = &'a dyn Fn(&str) -> Result<Option<String>, String>;
 
 /// Decodes the keys or the values of one schema, which have no prefix with a schema id.
 pub struct UnframedDecoder(Kind);

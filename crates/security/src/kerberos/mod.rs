@@ -31,7 +31,7 @@ pub use route::Route;
 mod tests;
 
 /// The maximum clock skew between hosts, in seconds.
-pub const SKEW_S: i64 = 300;
+pub(crate) const SKEW_S: i64 = 300;
 
 /// Checks that this build has the feature `kerberos`.
 ///

@@ -61,7 +61,7 @@ impl Realms {
 
     /// The list of encryption types for a service ticket's session key; empty if none is set.
     #[must_use]
-    pub fn session_key_types(&self) -> &str {
+    pub(crate) fn session_key_types(&self) -> &str {
         self.default_tgs_enctypes
             .as_deref()
             .or(self.permitted_enctypes.as_deref())

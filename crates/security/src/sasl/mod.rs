@@ -14,7 +14,7 @@ use std::fmt;
 #[cfg(feature = "kerberos")]
 pub(crate) use scram::mac;
 pub use scram::{Hash, ScramKeys};
-pub use token::{Bearer, Claims, Keys, KeysError, TokenError, Validator};
+pub use token::{Bearer, Claims, Keys, TokenError, Validator};
 
 use crate::Secret;
 use crate::kerberos::{Accepted, KerberosError};

@@ -141,7 +141,10 @@ impl Settings {
     ///
     /// # Errors
     /// As for [`Self::server`].
-    pub fn server_with_lifetime(&self, files: &Files) -> Result<(Server, Lifetime), TlsError> {
+    pub(crate) fn server_with_lifetime(
+        &self,
+        files: &Files,
+    ) -> Result<(Server, Lifetime), TlsError> {
         let provider = self.provider()?;
         let pairs = self.keys(files.keys.as_deref())?;
         let Some(pairs) = pairs else {

@@ -21,7 +21,7 @@ use crate::clock::Clock;
 use crate::job_queues::with_inline_commits;
 
 /// Creates a broker [`Connection`] for each connection that one listener accepts.
-pub struct BrokerAcceptor {
+pub(crate) struct BrokerAcceptor {
     /// The broker that handles the requests.
     pub broker: Arc<Broker>,
     /// The listener on which the connections arrive.

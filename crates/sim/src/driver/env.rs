@@ -16,7 +16,7 @@ use std::time::Duration;
 use super::object_store::{StoreCall, StoreClient};
 
 /// The [`Env`] of one broker process. It only records requests; the driver carries them out.
-pub struct SimEnv {
+pub(crate) struct SimEnv {
     state: Mutex<State>,
     store: Arc<StoreClient>,
 }
@@ -52,7 +52,7 @@ pub(crate) struct Effects {
 impl SimEnv {
     /// Creates an environment with its own random number generator.
     #[must_use]
-    pub fn new(now: Now, rng: Rng) -> Arc<Self> {
+    pub(crate) fn new(now: Now, rng: Rng) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::new(State {
                 now,
@@ -66,7 +66,7 @@ impl SimEnv {
     }
 
     /// Sets the monotonic clock and the wall clock.
-    pub fn set_now(&self, now: Now) {
+    pub(crate) fn set_now(&self, now: Now) {
         self.state.lock().now = now;
     }
 

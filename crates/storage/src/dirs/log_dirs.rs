@@ -9,10 +9,7 @@ use ottla_protocol::Uuid;
 use ottla_protocol::ids::BrokerId;
 
 use super::format::check_id;
-use super::{
-    At, CleanShutdown, DirsError, LOCK, Listing, META_PROPERTIES, METADATA_LOG, MetaProperties,
-    list_logs,
-};
+use super::{At, CleanShutdown, DirsError, LOCK, META_PROPERTIES, METADATA_LOG, MetaProperties};
 use crate::disk::Disk;
 use crate::location::{ext, parse_name};
 
@@ -202,14 +199,6 @@ impl LogDirs {
             CleanShutdown::delete(&*self.disk, path)?;
         }
         Ok(found)
-    }
-
-    /// Lists the partition logs in directory `path`.
-    ///
-    /// # Errors
-    /// An I/O error.
-    pub fn logs(&self, path: &Path) -> Result<Listing, DirsError> {
-        list_logs(&*self.disk, path)
     }
 
     /// Writes the clean shutdown file to each online directory, and deletes the lock files. All

@@ -108,7 +108,7 @@ impl Manifest {
     ///
     /// # Errors
     /// zstd is out of memory.
-    pub fn to_json(&self, segment: &RemoteSegment) -> io::Result<Vec<u8>> {
+    pub(crate) fn to_json(&self, segment: &RemoteSegment) -> io::Result<Vec<u8>> {
         let chunks = &self.chunks;
         let is_plain = !chunks.is_compressed();
         let document = Document {

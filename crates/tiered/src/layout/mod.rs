@@ -18,10 +18,10 @@ mod verify;
 
 use ottla_config::{CustomMetadataFields, RemoteStorageConfig};
 
-pub use chunks::ChunkIndex;
+pub(crate) use chunks::ChunkIndex;
 pub use custom::{CustomMetadata, SegmentFlags};
-pub(crate) use manifest::{IndexKind, MANIFEST_BYTES_MAX};
-pub use manifest::{Manifest, ManifestError};
+pub use manifest::Manifest;
+pub(crate) use manifest::{IndexKind, MANIFEST_BYTES_MAX, ManifestError};
 pub use probe::Probe;
 pub(crate) use upload::Corruption;
 #[cfg(test)]

@@ -85,7 +85,7 @@ fn upload(
     let shared: Arc<dyn ObjectStore> = Arc::<TestStore>::clone(&store);
     let result = Arc::new(Mutex::new(None));
     let slot = Arc::clone(&result);
-    layout.upload_from(&shared, source, Box::new(move |done| *slot.lock() = Some(done)));
+    layout.upload(&shared, source, Arc::default(), Box::new(move |done| *slot.lock() = Some(done)));
     store.run_all();
     let objects = store.objects.lock();
     let found = layout.keys(&segment).iter().filter_map(|key| objects.get(key).cloned()).collect();

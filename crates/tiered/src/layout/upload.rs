@@ -81,25 +81,7 @@ impl Layout {
     /// to `then`. It does not block, and repeating it writes the same bytes.
     ///
     /// A cancelled upload and a corrupt batch fail with [`StoreErrorKind::Body`].
-    pub fn upload(
-        &self,
-        store: &Arc<dyn ObjectStore>,
-        upload: Upload,
-        then: OnDone<Option<Bytes>>,
-    ) {
-        self.upload_from(store, upload.into(), then);
-    }
-
-    pub(crate) fn upload_from(
-        &self,
-        store: &Arc<dyn ObjectStore>,
-        source: Source,
-        then: OnDone<Option<Bytes>>,
-    ) {
-        self.upload_checked(store, source, Arc::default(), then);
-    }
-
-    pub(crate) fn upload_checked(
+    pub(crate) fn upload(
         &self,
         store: &Arc<dyn ObjectStore>,
         source: Source,

@@ -364,7 +364,7 @@ impl RemoteLogManager {
                 result,
             )
         });
-        self.layout.upload_checked(&self.deps.store, upload.into(), corruption, then);
+        self.layout.upload(&self.deps.store, upload.into(), corruption, then);
     }
 
     fn on_uploaded(&self, attempt: Attempt, result: Result<Option<Bytes>, StoreError>) {

@@ -205,12 +205,6 @@ impl RemoteLogManager {
         &self.reader
     }
 
-    /// Returns the object layout.
-    #[must_use]
-    pub const fn layout(&self) -> &Layout {
-        &self.layout
-    }
-
     /// Returns the counters.
     #[must_use]
     pub fn stats(&self) -> &RemoteStats {
@@ -233,7 +227,7 @@ impl RemoteLogManager {
 
     /// Returns the remote segments that this broker knows of.
     #[must_use]
-    pub fn remote_log(&self, partition: PartitionKey) -> RemoteLog {
+    pub(crate) fn remote_log(&self, partition: PartitionKey) -> RemoteLog {
         self.deps.metadata.log(partition)
     }
 

@@ -44,7 +44,8 @@ use ottla_runtime::wait::{Waiter, Wake};
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::Disk;
 
-pub use self::codec::{CodecError, decode, encode};
+pub(crate) use self::codec::CodecError;
+pub use self::codec::{decode, encode};
 use self::driver::{Driver, Message};
 use self::lost::LostLogs;
 pub use self::partitioner::partition_for;
@@ -159,7 +160,7 @@ impl RemoteLogMetadata {
     /// Replays the metadata partitions that `partitions` map to, and those that this broker leads. Replaces
     /// the previous set, and creates the topic if `partitions` is not empty. Call it whenever a topic's
     /// metadata changes, so that it follows new leaders at once.
-    pub fn subscribe(&self, partitions: BTreeSet<PartitionKey>) {
+    pub(crate) fn subscribe(&self, partitions: BTreeSet<PartitionKey>) {
         self.inbox.lock().subscription = Some(partitions);
         self.wake();
     }
@@ -189,14 +190,14 @@ impl RemoteLogMetadata {
     /// Whether a partition's metadata partition has been replayed up to an end offset that its leader
     /// reported after it was subscribed.
     #[must_use]
-    pub fn is_loaded(&self, partition: PartitionKey) -> bool {
+    pub(crate) fn is_loaded(&self, partition: PartitionKey) -> bool {
         self.view.read().find(partition).is_some_and(|replayed| replayed.is_loaded)
     }
 
     /// Whether a partition is loaded, and the topic still has the records that were replayed for it. Only then
     /// may anything be deleted on the strength of [`RemoteLogMetadata::log`].
     #[must_use]
-    pub fn is_intact(&self, partition: PartitionKey) -> bool {
+    pub(crate) fn is_intact(&self, partition: PartitionKey) -> bool {
         let current = self.deps.cache.image().topic(REMOTE_LOG_METADATA_TOPIC).map(Topic::of);
         let view = self.view.read();
         view.topic == current
@@ -206,13 +207,13 @@ impl RemoteLogMetadata {
     /// Whether a partition is loaded and its metadata partition has a leader. Otherwise
     /// [`RemoteLogMetadata::log`] may lag without bound.
     #[must_use]
-    pub fn is_current(&self, partition: PartitionKey) -> bool {
+    pub(crate) fn is_current(&self, partition: PartitionKey) -> bool {
         self.is_loaded(partition) && self.leader(partition).is_some()
     }
 
     /// Whether this broker leads a partition's metadata partition.
     #[must_use]
-    pub fn leads(&self, partition: PartitionKey) -> bool {
+    pub(crate) fn leads(&self, partition: PartitionKey) -> bool {
         self.leader(partition) == Some(self.deps.cache.node_id())
     }
 
@@ -225,7 +226,7 @@ impl RemoteLogMetadata {
 
     /// Returns the partitions that have segments and are loaded.
     #[must_use]
-    pub fn loaded_partitions(&self) -> Vec<PartitionKey> {
+    pub(crate) fn loaded_partitions(&self) -> Vec<PartitionKey> {
         let view = self.view.read();
         let loaded = view.partitions.values().filter(|replayed| replayed.is_loaded);
         let logs = loaded.flat_map(|replayed| replayed.logs.iter());
@@ -235,7 +236,7 @@ impl RemoteLogMetadata {
     /// Appends the events of one partition in order. `then` runs in a job, without locks, once
     /// [`RemoteLogMetadata::log`] reflects them, or with an error within about 30 seconds. After an error the
     /// events may still take effect. `then` must not block.
-    pub fn write(
+    pub(crate) fn write(
         &self,
         events: Vec<MetadataEvent>,
         then: Box<dyn FnOnce(Result<(), String>) + Send>,
@@ -267,7 +268,7 @@ impl RemoteLogMetadata {
     }
 
     /// Fails the incomplete writes and saves the snapshots. Later work does nothing. Blocks.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         if self.is_closed.swap(true, Ordering::SeqCst) {
             return;
         }

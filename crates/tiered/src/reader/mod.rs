@@ -41,7 +41,7 @@ use ottla_storage::{AbortedTxn, FoundTimestamp, RemoteState};
 
 use self::cache::Limits;
 use self::downloads::{DownloadDeps, Downloads};
-pub use self::error::RemoteReadError;
+pub(crate) use self::error::RemoteReadError;
 use self::error::Stop;
 use self::fetch::{Fetch, Fetched, Streams};
 use self::local::LocalLog;
@@ -223,7 +223,7 @@ impl RemoteReader {
 
     /// Downloads a segment's leader epochs and producer snapshot. The result's log start offset is -1.
     /// `then` runs in a job, never on the calling thread.
-    pub fn download_state(
+    pub(crate) fn download_state(
         &self,
         segment: Arc<RemoteSegment>,
         then: Box<dyn FnOnce(Result<RemoteState, String>) + Send>,
@@ -232,7 +232,7 @@ impl RemoteReader {
     }
 
     /// Frees idle cache entries, and resolves the problems of segments that no longer exist.
-    pub fn expire(&self, now: Monotonic) {
+    pub(crate) fn expire(&self, now: Monotonic) {
         self.streams.expire(now);
         self.searches.expire(now);
         self.downloads.expire(|segment| {

@@ -20,7 +20,7 @@ use ottla_tiered::RemoteJob;
 pub use self::placement::{JobKind, JobQueue};
 use crate::coordinator::CoordinatorJob;
 use crate::log::LogJob;
-pub use crate::log::{DirectoryWork, FLUSH_CHECK_MS, JobSequence};
+pub use crate::log::{DirectoryWork, JobSequence};
 use crate::quorum::QuorumJob;
 use crate::share::DeadLetterWork;
 

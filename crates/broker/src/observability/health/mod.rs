@@ -69,7 +69,7 @@ impl HealthIssue {
 
 /// A node's current health issues.
 #[derive(Debug, Default)]
-pub struct HealthIssues {
+pub(crate) struct HealthIssues {
     /// A bit mask of the causes that have a current issue. It can be read without the lock.
     causes: AtomicU64,
     current: Mutex<Registry>,
@@ -182,7 +182,7 @@ impl HealthIssues {
 
     /// Returns the current issues, most severe first.
     #[must_use]
-    pub fn all(&self) -> Vec<HealthIssue> {
+    pub(crate) fn all(&self) -> Vec<HealthIssue> {
         self.current.lock().0.values().cloned().collect()
     }
 

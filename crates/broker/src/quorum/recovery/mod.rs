@@ -18,9 +18,10 @@ mod voters;
 pub use apply::MARKER as INCOMPLETE_MARKER;
 pub(super) use apply::check_complete;
 pub use collect::StoppedNode;
-pub use counters::Counters;
+pub(crate) use counters::Counters;
 use ottla_storage::dirs::DirsError;
-pub use partitions::{PartitionPlan, Risk};
+pub(crate) use partitions::PartitionPlan;
+pub use partitions::Risk;
 pub use plan::Plan;
 pub use report::Report;
 

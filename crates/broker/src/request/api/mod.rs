@@ -186,7 +186,7 @@ pub enum Reply<R> {
 
 impl<R> Reply<R> {
     /// Parks the request until `wait` completes.
-    pub fn wait(wait: impl Wait<R> + 'static) -> Self {
+    pub(crate) fn wait(wait: impl Wait<R> + 'static) -> Self {
         Self::Wait(Box::new(wait))
     }
 

@@ -54,7 +54,7 @@ pub struct RecordPosition {
 
 impl RecordPosition {
     /// The next record of the partition with the highest lag.
-    pub fn most_lagging(rows: &[&PartitionLag]) -> Option<Self> {
+    pub(crate) fn most_lagging(rows: &[&PartitionLag]) -> Option<Self> {
         let row = rows.iter().min_by_key(|row| Reverse(row.lag()))?;
         let offset =
             row.committed.as_ref().map(|it| it.offset).or_else(|| Some(row.end? - row.lag()?))?;

@@ -156,7 +156,12 @@ impl Rig {
                 },
                 is_cancelled: Arc::new(|| false),
             };
-            layout.upload_from(&shared, source, Box::new(|result| assert_eq!(result, Ok(None))));
+            layout.upload(
+                &shared,
+                source,
+                Arc::default(),
+                Box::new(|result| assert_eq!(result, Ok(None))),
+            );
         }
         store.run_all();
         let problems = Arc::new(Problems::default());

@@ -51,7 +51,7 @@ pub(super) fn open(
         let cached = requested.iter().cloned().collect();
         // If the session cache is full, the client gets session id 0 and continues with full requests.
         let created =
-            ctx.sessions.create_for(is_follower, cached, is_by_id(ctx), now, || ctx.env.random());
+            ctx.sessions.create(is_follower, cached, is_by_id(ctx), now, || ctx.env.random());
         if let Some((id, state)) = created {
             let (request, visits) = state.lock().begin_request(now, reader);
             return Ok((Some(SessionUse { id, state, request, is_incremental: false }), visits));
