@@ -102,9 +102,9 @@ impl fmt::Debug for Properties {
     }
 }
 
-/// Parses a properties file in ISO 8859-1, which Java writes, or UTF-8, which most editors write.
+/// Parses a properties file.
 fn pairs(bytes: &[u8]) -> Result<Vec<(String, String)>, ConfigError> {
-    let text = properties::decode(bytes)?.text;
+    let text = properties::decode(bytes)?;
     let lines: Vec<_> = text.lines().collect();
     let literal = |property: &Property| {
         if property.key != OF_LIBRDKAFKA {
@@ -133,10 +133,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn latin_1_and_utf_8_files_are_read() {
+    fn utf_8_and_escapes_are_read() {
         let want = [("client.id".to_owned(), "Gr\u{f6}\u{df}e".to_owned())];
         for bytes in [
-            &b"# Schl\xfcssel\nclient.id=Gr\xf6\xdfe\n"[..],
+            &b"# Schl\xfcssel\nclient.id=Gr\xc3\xb6\xc3\x9fe\n"[..],
             "client.id=Gr\u{f6}\u{df}e\n".as_bytes(),
             "\u{feff}client.id=Gr\u{f6}\u{df}e\n".as_bytes(),
             b"client.id=Gr\\u00f6\\u00dfe\n",

@@ -57,7 +57,7 @@ impl ConfigError {
     }
 
     /// A contradiction between keys.
-    pub(crate) fn conflict(sentence: impl Into<String>) -> Self {
+    pub fn conflict(sentence: impl Into<String>) -> Self {
         Self::Conflict(sentence.into())
     }
 }

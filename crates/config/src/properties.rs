@@ -5,8 +5,10 @@
 //! escapes and a backslash before any other character stands for that character. A later line wins.
 //! [`decode`] makes text of a file's bytes.
 
+use std::char::REPLACEMENT_CHARACTER;
+
 use crate::error::ConfigError;
-use crate::text::{self, Encoding};
+use crate::text;
 
 /// Key, value and the line they start on, in file order, repetitions included.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -17,39 +19,30 @@ pub struct Property {
     pub value: String,
     /// Number of its first line, from 1.
     pub line: usize,
+    /// Whether the file spells it in ASCII. Otherwise Java, which reads ISO 8859-1, may read other characters.
+    pub is_ascii: bool,
 }
 
-/// The text of a file.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Decoded {
-    /// As it was meant: each line is UTF-8, or ISO 8859-1 if it is no UTF-8.
-    pub text: String,
-    /// As Java reads it, which takes every byte for a character of ISO 8859-1; `None` if that is the
-    /// same.
-    pub in_java: Option<String>,
-}
-
-/// Decodes a properties file: UTF-8, ISO 8859-1, or UTF-16 with a byte order mark.
+/// Decodes a properties file like [`text::decode`], but allows invalid bytes in comments.
 ///
 /// # Errors
-/// The file is not text in one of these encodings.
-pub fn decode(bytes: &[u8]) -> Result<Decoded, ConfigError> {
-    let (encoding, content) = Encoding::detect(bytes);
-    match text::decode(bytes) {
-        // The file has a byte order mark. Java takes that for a part of the first key, so nobody relies on its reading.
-        Ok(text) if content.len() < bytes.len() => return Ok(Decoded { text, in_java: None }),
-        Err(why) if encoding != Encoding::Utf8 || bytes.contains(&0) => {
-            return Err(ConfigError::conflict(why));
-        }
-        // UTF-8 without a mark, or text that may be ISO 8859-1, is decoded line by line.
-        _ => {}
+/// The file is binary, or a key or a value has an invalid byte.
+pub fn decode(bytes: &[u8]) -> Result<String, ConfigError> {
+    let (text, has_invalid_bytes) = text::decode_lossy(bytes).map_err(ConfigError::conflict)?;
+    if !has_invalid_bytes {
+        return Ok(text);
     }
-    let latin_1 = |bytes: &[u8]| bytes.iter().copied().map(char::from).collect::<String>();
-    let lines = content.split_inclusive(|byte| matches!(byte, b'\n' | b'\r'));
-    let line = |line| std::str::from_utf8(line).map_or_else(|_| latin_1(line), str::to_owned);
-    let text: String = lines.map(line).collect();
-    let in_java = Some(latin_1(content)).filter(|in_java| *in_java != text);
-    Ok(Decoded { text, in_java })
+    let is_invalid = |property: &Property| {
+        property.key.contains(REPLACEMENT_CHARACTER)
+            || property.value.contains(REPLACEMENT_CHARACTER)
+    };
+    let Some(Property { line, .. }) = parse(&text)?.into_iter().find(is_invalid) else {
+        return Ok(text);
+    };
+    Err(ConfigError::conflict(format!(
+        "line {line} is not UTF-8: save the file as UTF-8, for example with `iconv -f ISO-8859-1 -t \
+         UTF-8`, or write its special characters as \\uXXXX"
+    )))
 }
 
 /// Reads a whole file.
@@ -75,7 +68,7 @@ pub fn parse(text: &str) -> Result<Vec<Property>, ConfigError> {
         let line = index + 1;
         let (key, value) = separate(&logical);
         let (key, value) = (unescape(key, line)?, unescape(value, line)?);
-        properties.push(Property { key, value, line });
+        properties.push(Property { key, value, line, is_ascii: logical.is_ascii() });
     }
     Ok(properties)
 }
@@ -239,21 +232,24 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_utf_8_or_latin_1_line_by_line() {
-        let read = |bytes: &[u8]| decode(bytes).unwrap();
-        let (comment, path) = (&b"# Schl\xfcssel\n"[..], "log.dirs=/gr\u{f6}\u{df}e\n".as_bytes());
-        let got = read(&[comment, path].concat());
-        assert_eq!(got.text, "# Schl\u{fc}ssel\nlog.dirs=/gr\u{f6}\u{df}e\n");
-        let in_java = "# Schl\u{fc}ssel\nlog.dirs=/gr\u{c3}\u{b6}\u{c3}\u{9f}e\n";
-        assert_eq!(got.in_java.as_deref(), Some(in_java));
-        assert_eq!(read(comment).in_java, None);
-        let marked = [&b"\xef\xbb\xbf"[..], path].concat();
-        let want = Decoded { text: "log.dirs=/gr\u{f6}\u{df}e\n".to_owned(), in_java: None };
-        assert_eq!(read(&marked), want);
-        assert_eq!(read(b"\xef\xbb\xbfa=\xfc").text, "a=\u{fc}");
-        assert_eq!(read(b"\xff\xfea\0=\0").text, "a=");
-        for utf_16 in [&b"\xfe\xff\0"[..], b"a\0=\0b\0"] {
-            assert!(decode(utf_16).unwrap_err().to_string().contains("UTF-16"));
+    fn an_invalid_byte_is_harmless_in_a_comment_and_an_error_in_a_key_or_a_value() {
+        let want = [("a".to_owned(), "\u{f6}".to_owned())];
+        for bytes in [
+            &b"# Schl\xfcssel \xc3\na=\xc3\xb6\n"[..],
+            b"\xef\xbb\xbfa=\xc3\xb6\r\n! \xff",
+            b"\xff\xfea\0=\0\xf6\0",
+        ] {
+            assert_eq!(pairs(&decode(bytes).unwrap()), want, "{bytes:?}");
+        }
+        for (bytes, cause) in [
+            (&b"# \xfc\npassword=secr\xe9t\n"[..], "line 2 is not UTF-8"),
+            (b"k\xe9y=1", "line 1 is not UTF-8"),
+            (b"a=\\\n# secr\xe9t", "line 1 is not UTF-8"),
+            (b"\xfe\xff\0", "line 1 is not UTF-8"),
+            (b"a\0=\0b\0", "UTF-16"),
+        ] {
+            let error = decode(bytes).unwrap_err().to_string();
+            assert!(error.contains(cause) && !error.contains("secr"), "{error}");
         }
     }
 

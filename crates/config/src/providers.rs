@@ -181,7 +181,7 @@ impl Provider<'_> {
 
     fn property(&self, path: &str, key: &str) -> Result<String, String> {
         let bytes = self.host.read(&self.allowed(path)?)?;
-        let all = properties::decode(&bytes).and_then(|file| properties::parse(&file.text));
+        let all = properties::decode(&bytes).and_then(|text| properties::parse(&text));
         let all = all.map_err(|error| format!("{path}: {error}"))?;
         let last = all.into_iter().rev().find(|property| property.key == key);
         last.map(|property| property.value).ok_or_else(|| format!("{path} has no key {key}"))

@@ -1,71 +1,32 @@
 //! The decoder for users' text files. It accepts what editors, spreadsheets and Windows shells save: UTF-8 with
 //! or without a byte order mark, and UTF-16 with one. Errors never quote the content, which may be a secret.
 
+use std::char::REPLACEMENT_CHARACTER;
 use std::io::{self, Read};
-
-/// The encoding of a text file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Encoding {
-    /// Also assumed for a file without a byte order mark.
-    Utf8,
-    /// UTF-16, as Windows writes it.
-    Utf16Little,
-    /// UTF-16, as Java writes it.
-    Utf16Big,
-}
-
-impl Encoding {
-    /// Detects the encoding from a byte order mark, and returns it with the bytes after the mark.
-    #[must_use]
-    pub const fn detect(bytes: &[u8]) -> (Self, &[u8]) {
-        match bytes {
-            [0xef, 0xbb, 0xbf, rest @ ..] => (Self::Utf8, rest),
-            [0xff, 0xfe, rest @ ..] => (Self::Utf16Little, rest),
-            [0xfe, 0xff, rest @ ..] => (Self::Utf16Big, rest),
-            _ => (Self::Utf8, bytes),
-        }
-    }
-
-    /// Decodes bytes that follow the mark.
-    ///
-    /// # Errors
-    /// The bytes are invalid in this encoding.
-    pub fn decode(self, bytes: &[u8]) -> Result<String, String> {
-        let unit: fn([u8; 2]) -> u16 = match self {
-            Self::Utf8 => {
-                return std::str::from_utf8(bytes).map(str::to_owned).map_err(|error| {
-                    let before = bytes.get(..error.valid_up_to()).unwrap_or_default();
-                    let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
-                    format!("line {line} is not UTF-8: save the file as UTF-8")
-                });
-            }
-            Self::Utf16Little => u16::from_le_bytes,
-            Self::Utf16Big => u16::from_be_bytes,
-        };
-        let (pairs, rest) = bytes.as_chunks::<2>();
-        let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
-        match String::from_utf16(&units) {
-            Ok(text) if rest.is_empty() => Ok(text),
-            _ => {
-                Err("the text has a UTF-16 byte order mark but is truncated or corrupt".to_owned())
-            }
-        }
-    }
-}
 
 /// Decodes a whole file.
 ///
 /// # Errors
 /// The file has another encoding, or is binary.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    let (encoding, rest) = Encoding::detect(bytes);
-    let text = encoding.decode(rest)?;
+    let (text, has_invalid_bytes) = decode_lossy(bytes)?;
+    if has_invalid_bytes {
+        let line =
+            text.lines().take_while(|line| !line.contains(REPLACEMENT_CHARACTER)).count() + 1;
+        return Err(format!("line {line} is not UTF-8, or is truncated: save the file as UTF-8"));
+    }
+    Ok(text)
+}
+
+/// Decodes a file, and returns whether it had invalid bytes. They become [`REPLACEMENT_CHARACTER`].
+pub(crate) fn decode_lossy(bytes: &[u8]) -> Result<(String, bool), String> {
+    let (text, _, has_invalid_bytes) = encoding_rs::UTF_8.decode(bytes);
     if text.contains('\0') {
         return Err("the text contains NUL bytes, like UTF-16 without a byte order mark: save \
                     the file as UTF-8"
             .to_owned());
     }
-    Ok(text)
+    Ok((text.into_owned(), has_invalid_bytes))
 }
 
 /// Reads and decodes a whole file.
@@ -101,7 +62,7 @@ mod tests {
             (b"\xff\xfea\0b", "truncated"),
             (b"a\0b\0", "NUL"),
             (b"\xff\xfe\0\0a\0\0\0", "NUL"),
-            (b"\xfe\xed\xfe\xed\0\0\0\x02", "line 1"),
+            (b"\xfe\xed\xfe\xed\0\0\0\x02", "NUL"),
         ] {
             assert!(decode(bytes).unwrap_err().contains(cause), "{bytes:?}");
             assert_eq!(normalize(bytes.to_vec()), bytes);

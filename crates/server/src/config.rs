@@ -4,13 +4,13 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use ottla_client::providers::LocalHost;
-use ottla_config::properties::{self, Decoded};
 use ottla_config::{
-    BrokerConfig, ConfigError, PACKAGED, Source, Warning, refuse_unsafe, zookeeper,
+    BrokerConfig, ConfigError, PACKAGED, Source, Warning, properties, refuse_unsafe, zookeeper,
 };
 use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use ottla_storage::dirs::META_PROPERTIES;
 
+use crate::directory_names::check_directory_names;
 use crate::error::StartError;
 
 /// The configuration sources given on the command line.
@@ -61,24 +61,21 @@ impl Options {
             overrides.push(("log.dirs".to_owned(), path_to_string(dir)?));
         }
         let fail = |error| StartError::config(self.config.as_deref(), error);
-        let mut decoded_paths = Vec::new();
         let text = match &self.config {
             Some(path) => {
-                let decoded = properties::decode(&read(path)?).map_err(fail)?;
-                decoded_paths = resolve_path_encodings(&decoded).map_err(fail)?;
-                Some(decoded.text)
+                let text = properties::decode(&read(path)?).map_err(fail)?;
+                let is_overridden = |key: &str| overrides.iter().any(|(name, _)| name == key);
+                check_directory_names(&text, is_overridden).map_err(fail)?;
+                Some(text)
             }
             None => {
                 packaged_overrides(&mut overrides)?;
                 None
             }
         };
-        let chosen = decoded_paths.iter().map(|it| (it.key.as_str(), it.paths.as_str()));
-        let given = overrides.iter().map(|(k, v)| (k.as_str(), v.as_str()));
-        let pairs: Vec<_> = chosen.chain(given).collect();
+        let pairs: Vec<_> = overrides.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
         let (config, mut warnings) =
             BrokerConfig::load_with_providers(text.as_deref(), &pairs, &LocalHost).map_err(fail)?;
-        warnings.extend(decoded_paths.into_iter().map(|it| it.warning));
         refuse_unsafe(&config).map_err(fail)?;
         if self.config.is_none()
             && zookeeper::lacks_quorum(&self.overrides.iter().cloned().collect())
@@ -193,50 +190,6 @@ fn read(path: &Path) -> Result<Vec<u8>, StartError> {
     std::fs::read(path).map_err(|error| StartError::ConfigFile { path: path.to_path_buf(), error })
 }
 
-/// A directory setting whose UTF-8 and ISO 8859-1 decodings differ.
-struct DecodedPaths {
-    key: String,
-    /// The value with the chosen decoding of each path.
-    paths: String,
-    warning: Warning,
-}
-
-/// Chooses between the UTF-8 and the ISO 8859-1 decoding of each directory setting. Kafka reads the file as
-/// ISO 8859-1, so a node migrated from Kafka has its data under that decoding of the path.
-fn resolve_path_encodings(file: &Decoded) -> Result<Vec<DecodedPaths>, ConfigError> {
-    let Some(in_java) = &file.in_java else { return Ok(Vec::new()) };
-    let (ours, javas) = (properties::parse(&file.text)?, properties::parse(in_java)?);
-    let mut decoded_paths = Vec::new();
-    for (ours, javas) in ours.into_iter().zip(javas) {
-        let is_path = ["log.dirs", "log.dir", "metadata.log.dir"].contains(&ours.key.as_str());
-        if !is_path || ours.value == javas.value {
-            continue;
-        }
-        let pairs = ours.value.split(',').map(str::trim).zip(javas.value.split(',').map(str::trim));
-        let used = |(ours, javas)| if has_more_data(javas, ours) { javas } else { ours };
-        let used = pairs.map(used).collect::<Vec<_>>().join(",");
-        let warning = format!(
-            "{}={} is UTF-8, which Kafka reads as {}; using {used}",
-            ours.key, ours.value, javas.value
-        );
-        decoded_paths.push(DecodedPaths {
-            key: ours.key,
-            paths: used,
-            warning: Warning::new(warning),
-        });
-    }
-    Ok(decoded_paths)
-}
-
-/// Whether path `one` outranks `other`. A formatted directory ranks highest, and a missing one lowest.
-fn has_more_data(one: &str, other: &str) -> bool {
-    let rank = |path: &str| {
-        let path = Path::new(path);
-        (path.join(META_PROPERTIES).exists(), path.is_dir())
-    };
-    rank(one) > rank(other)
-}
-
 fn path_to_string(path: &Path) -> Result<String, StartError> {
     let text = path.to_str().map(str::to_owned);
     text.ok_or_else(|| StartError::PathNotText(path.to_path_buf()))
@@ -289,32 +242,5 @@ mod tests {
         let loaded = options.load().unwrap();
         assert!(!loaded.formats && !loaded.advertises_reached);
         assert!(Options { format: true, ..options }.load().unwrap().formats);
-    }
-
-    #[test]
-    fn of_two_decodings_of_a_path_the_one_with_data_is_used() {
-        let scratch = tempfile::tempdir().unwrap();
-        let dir = scratch.path();
-        let (ours, javas) = (dir.join("gr\u{f6}\u{df}e"), dir.join("gr\u{c3}\u{b6}\u{c3}\u{9f}e"));
-        let file = dir.join("server.properties");
-        let mut text: String =
-            PACKAGED.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
-        text.push_str(&format!("log.dirs={}\n", ours.display()));
-        std::fs::write(&file, text).unwrap();
-        let options = Options { config: Some(file), ..Options::default() };
-        let used = || {
-            let loaded = options.load().unwrap();
-            assert!(loaded.warnings.iter().any(|w| w.message.contains("which Kafka reads as")));
-            PathBuf::from(loaded.config.log_dirs().join(","))
-        };
-        assert_eq!(used(), ours);
-        std::fs::create_dir(&javas).unwrap();
-        assert_eq!(used(), javas);
-        std::fs::create_dir(&ours).unwrap();
-        assert_eq!(used(), ours);
-        std::fs::write(javas.join(META_PROPERTIES), "").unwrap();
-        assert_eq!(used(), javas);
-        let named = Options { data_dir: Some(dir.join("d")), ..options.clone() };
-        assert_eq!(named.load().unwrap().config.log_dirs(), [dir.join("d").to_str().unwrap()]);
     }
 }

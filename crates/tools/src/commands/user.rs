@@ -206,7 +206,7 @@ fn password(add: &AddArgs) -> Outcome<Secret> {
     }
 }
 
-fn first_line(input: impl Read, name: &Path) -> Outcome<Secret> {
+fn first_line(input: impl Read + Send + 'static, name: &Path) -> Outcome<Secret> {
     let mut lines = Lines::new(input);
     let line = lines.next()?.map(|line| Secret::from(line.text));
     line.ok_or_else(|| Failure::Failed(format!("{}: no password found", name.display())))

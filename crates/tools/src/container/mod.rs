@@ -146,8 +146,9 @@ fn make_secrets(dir: &Path, hosts: &[String], servers: &str) -> Outcome {
 /// Renders the properties file. Variables override the mounted file, which overrides the defaults. Prints a
 /// note for each value that was changed or ignored.
 fn configuration(environment: &Environment) -> Outcome<String> {
-    let mut settings = mounted::settings()?;
-    settings.extend(environment.values());
+    let variables: Settings = environment.values().into_iter().collect();
+    let mut settings = mounted::settings(&variables)?;
+    settings.extend(variables);
     resolve_addresses(&mut settings)?;
     quorum::complete(&mut settings, &quorum::first_voters(&environment.quorum)?)?;
     let mut placement_notes =

@@ -42,18 +42,18 @@ pub(crate) fn print_server_start_note(file: &str) {
     }
 }
 
-/// The settings of the first file that the user supplied, and the changes to the example file.
-pub(super) fn settings() -> Outcome<Settings> {
+/// The settings of the first file that the user supplied, and the changes to the example file. `variables` override them.
+pub(super) fn settings(variables: &Settings) -> Outcome<Settings> {
     let stock = std::fs::read_to_string(STOCK).unwrap_or_default();
     for path in UNREAD_PATHS {
         if read(path, &stock) != Ok(None) {
             println!("ottla: {path}: ignored; to apply it, mount it at {}", PATHS[0]);
         }
     }
-    load(&PATHS, &stock)
+    load(&PATHS, &stock, variables)
 }
 
-fn load(paths: &[&str], stock: &str) -> Outcome<Settings> {
+fn load(paths: &[&str], stock: &str, variables: &Settings) -> Outcome<Settings> {
     let (mut all, mut texts) = (Settings::new(), Vec::new());
     for path in paths {
         let failed = |error: String| Failure::Failed(format!("failed to read {path}: {error}"));
@@ -71,6 +71,10 @@ fn load(paths: &[&str], stock: &str) -> Outcome<Settings> {
             continue;
         }
         let text = file.map_err(failed)?.unwrap_or_default();
+        if is_first {
+            ottla_server::check_directory_names(&text, |key| variables.contains_key(key))
+                .map_err(|error| failed(error.to_string()))?;
+        }
         let (mut settings, warning) =
             settings_of_file(&text).map_err(|error| failed(error.to_string()))?;
         println!("ottla: loaded {path}");
@@ -97,8 +101,8 @@ fn read(path: &str, stock: &str) -> Result<Option<String>, String> {
     use ErrorKind::{IsADirectory, NotADirectory, NotFound};
     match std::fs::read(path) {
         Ok(bytes) => {
-            let decoded = properties::decode(&bytes).map_err(|error| error.to_string())?;
-            Ok(without_stock(&decoded.text, stock))
+            let text = properties::decode(&bytes).map_err(|error| error.to_string())?;
+            Ok(without_stock(&text, stock))
         }
         // Docker mounts a directory if the host's file is missing.
         Err(error) if matches!(error.kind(), NotFound | IsADirectory | NotADirectory) => Ok(None),
@@ -138,8 +142,12 @@ mod tests {
             std::fs::write(dir.join(name), text).unwrap();
             dir.join(name).display().to_string()
         });
-        let settings =
-            load(&paths.each_ref().map(String::as_str), "# Example\nnum.partitions=0\n").unwrap();
+        let settings = load(
+            &paths.each_ref().map(String::as_str),
+            "# Example\nnum.partitions=0\n",
+            &Settings::new(),
+        )
+        .unwrap();
         assert_eq!(
             Vec::from_iter(settings),
             [("num.partitions".into(), "1".into()), ("super.users".into(), "2".into())]

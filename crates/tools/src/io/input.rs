@@ -1,9 +1,10 @@
 //! Reads text files, and standard input line by line.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
-use ottla_config::text::Encoding;
+use encoding_rs::{Encoding, UTF_8};
+use encoding_rs_io::DecodeReaderBytesBuilder;
 
 use crate::client::text_file;
 use crate::failure::{Failure, Outcome, file_error};
@@ -15,10 +16,13 @@ pub(crate) fn read_text(path: &Path) -> Outcome<String> {
     text_file::read(path).map_err(|error| file_error(path, &error))
 }
 
-#[derive(Debug)]
-pub(crate) struct Lines<R> {
-    input: BufReader<R>,
-    encoding: Option<Encoding>,
+type Input = BufReader<Box<dyn Read + Send>>;
+
+/// Lines of arbitrary bytes. Only input that begins with a UTF-16 byte order mark is transcoded.
+pub(crate) struct Lines {
+    input: Input,
+    /// `None` until the first bytes have arrived.
+    encoding: Option<&'static Encoding>,
     line: Vec<u8>,
     /// Whether `line` is already the next line.
     is_read_ahead: bool,
@@ -31,85 +35,74 @@ pub(crate) struct Line<'a> {
     pub(crate) number: u64,
     /// The line without its terminator.
     pub(crate) text: &'a [u8],
-    /// The number of input bytes consumed.
+    /// The length of the line with its terminator.
     pub(crate) taken: u64,
 }
 
-impl<R: Read> Lines<R> {
-    pub(crate) fn new(input: R) -> Self {
-        let input = BufReader::with_capacity(1 << 20, input);
+fn buffered(input: impl Read + Send + 'static) -> Input {
+    BufReader::with_capacity(1 << 20, Box::new(input))
+}
+
+impl Lines {
+    pub(crate) fn new(input: impl Read + Send + 'static) -> Self {
+        let input = buffered(input);
         Self { input, encoding: None, line: Vec::new(), is_read_ahead: false, number: 0 }
     }
 
     /// Waits for the next line on another thread, so that requests progress meanwhile. The thread does not belong to the
     /// runtime, which would wait for it after a failure.
-    pub(crate) async fn await_line(mut self) -> Outcome<Self>
-    where
-        R: Send + 'static,
-    {
+    pub(crate) async fn await_line(mut self) -> Outcome<Self> {
         let failed =
             |why: &dyn std::fmt::Display| Failure::Failed(format!("standard input: {why}"));
         let (sender, receiver) = tokio::sync::oneshot::channel();
-        let read = move || drop(sender.send(self.read_ahead().map(|_| self)));
+        let read = move || drop(sender.send(self.read_ahead().map(|()| self)));
         std::thread::Builder::new().spawn(read).map_err(|error| failed(&error))?;
         receiver.await.map_err(|error| failed(&error))?
     }
 
-    fn read_ahead(&mut self) -> Outcome<Encoding> {
-        let failed = |error: std::io::Error| Failure::Failed(format!("standard input: {error}"));
-        let encoding = match self.encoding {
-            Some(encoding) => encoding,
-            None => {
-                let start = self.input.fill_buf().map_err(failed)?;
-                let (encoding, rest) = Encoding::detect(start);
-                let mark = start.len() - rest.len();
-                self.input.consume(mark);
-                *self.encoding.insert(encoding)
-            }
-        };
+    fn read_ahead(&mut self) -> Outcome {
+        let failed = |error: io::Error| Failure::Failed(format!("standard input: {error}"));
+        if self.encoding.is_none() {
+            self.encoding = Some(self.skip_byte_order_mark().map_err(failed)?);
+        }
         if !std::mem::replace(&mut self.is_read_ahead, true) {
             self.line.clear();
-            self.read_line(encoding).map_err(failed)?;
+            let mut input = self.input.by_ref().take(LINE_BYTES_MAX);
+            input.read_until(b'\n', &mut self.line).map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    /// The library's own search for the mark waits for three bytes, which would hold back a short first line.
+    fn skip_byte_order_mark(&mut self) -> io::Result<&'static Encoding> {
+        let (encoding, mark) = Encoding::for_bom(self.input.fill_buf()?).unwrap_or((UTF_8, 0));
+        if encoding == UTF_8 {
+            self.input.consume(mark);
+        } else {
+            let raw = std::mem::replace(&mut self.input, buffered(io::empty()));
+            self.input = buffered(DecodeReaderBytesBuilder::new().strip_bom(true).build(raw));
         }
         Ok(encoding)
     }
 
     pub(crate) fn next(&mut self) -> Outcome<Option<Line<'_>>> {
-        let encoding = self.read_ahead()?;
+        self.read_ahead()?;
         self.is_read_ahead = false;
         if self.line.is_empty() {
             return Ok(None);
         }
         self.number += 1;
         let (number, taken) = (self.number, self.line.len() as u64);
-        if encoding != Encoding::Utf8 {
-            let text = encoding.decode(&self.line);
-            let wrong = |why| Failure::Failed(format!("standard input: line {number}: {why}"));
-            self.line = text.map_err(wrong)?.into_bytes();
+        let is_transcoded = self.encoding != Some(UTF_8);
+        if is_transcoded && find_bytes(&self.line, "\u{fffd}".as_bytes()).is_some() {
+            return Err(Failure::Failed(format!(
+                "standard input: line {number} is not valid UTF-16, although the input begins with \
+                 that byte order mark: save it as UTF-8"
+            )));
         }
         let text = self.line.strip_suffix(b"\n").unwrap_or(&self.line);
         let text = text.strip_suffix(b"\r").unwrap_or(text);
         Ok(Some(Line { number, text, taken }))
-    }
-
-    fn read_line(&mut self, encoding: Encoding) -> std::io::Result<()> {
-        loop {
-            let mut input = self.input.by_ref().take(LINE_BYTES_MAX);
-            let read = input.read_until(b'\n', &mut self.line)?;
-            let ended = match (encoding, self.line.as_slice()) {
-                (Encoding::Utf8, _) => true,
-                // In UTF-16, the newline byte can also be half of another character.
-                (Encoding::Utf16Big, line) => line.len() % 2 == 0 && line.ends_with(&[0, b'\n']),
-                (Encoding::Utf16Little, line) if line.len() % 2 == 1 => {
-                    self.input.by_ref().take(1).read_to_end(&mut self.line)?;
-                    self.line.ends_with(&[b'\n', 0])
-                }
-                (Encoding::Utf16Little, _) => false,
-            };
-            if read == 0 || ended {
-                return Ok(());
-            }
-        }
     }
 
     /// Whether reading the next line may block.
@@ -155,13 +148,22 @@ mod tests {
             utf16(text, u16::to_le_bytes),
             utf16(text, u16::to_be_bytes),
         ] {
-            let mut lines = Lines::new(input.as_slice());
+            let mut lines = Lines::new(io::Cursor::new(input));
             let mut all = Vec::new();
             while let Some(line) = lines.next().unwrap() {
                 all.push(String::from_utf8(line.text.to_vec()).unwrap());
                 assert_eq!(line.number, all.len() as u64);
             }
             assert_eq!(all, ["a", "", "ü\u{a0a}\u{a00}\u{10a}😀", "last"]);
+        }
+    }
+
+    #[test]
+    fn invalid_utf_16_is_an_error_instead_of_another_character() {
+        for input in [&b"\xff\xfea\0\n\0\0\xd8\n\0"[..], b"\xff\xfea\0\n\0b"] {
+            let mut lines = Lines::new(input);
+            assert_eq!(lines.next().unwrap().unwrap().text, b"a");
+            assert!(lines.next().unwrap_err().to_string().contains("line 2"), "{input:?}");
         }
     }
 

@@ -52,5 +52,5 @@ impl ConfigFile {
 }
 
 fn read(path: &Path) -> Option<String> {
-    Some(properties::decode(&RegularFiles.read(path).ok()?).ok()?.text)
+    properties::decode(&RegularFiles.read(path).ok()?).ok()
 }
