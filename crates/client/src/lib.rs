@@ -59,7 +59,7 @@ fn base64(bytes: impl AsRef<[u8]>) -> String {
 pub(crate) fn random_text() -> Result<String, String> {
     let bytes: rand::Random<[u8; 24]> = rand::generate(&rand::SystemRandom::new())
         .map_err(|_| "failed to get random bytes from the operating system")?;
-    Ok(bytes.expose().iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(bytes.expose()))
 }
 
 /// Returns a random id, such as a member id.

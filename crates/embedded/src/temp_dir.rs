@@ -1,44 +1,33 @@
 //! The temporary directory of a broker or a cluster.
 
-use std::fs::DirBuilder;
+use std::fs::Permissions;
 use std::io::ErrorKind;
-use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use crate::error::Error;
 
 /// A new directory that only this user can access. Dropping the value deletes it.
-pub(crate) struct TempDir(PathBuf);
+pub(crate) struct TempDir(tempfile::TempDir);
 
 impl TempDir {
     pub(crate) fn create() -> Result<Self, Error> {
-        let path = std::env::temp_dir().join(format!("ottla-{}", ottla_server::random_uuid()));
-        let action = || format!("create the temporary directory {}", path.display());
-        // A test may change the working directory while its broker runs.
-        let absolute = std::path::absolute(&path).map_err(Error::io(action()))?;
-        DirBuilder::new().mode(0o700).create(&absolute).map_err(Error::io(action()))?;
-        Ok(Self(absolute))
+        let mut builder = tempfile::Builder::new();
+        let created = builder.prefix("ottla-").permissions(Permissions::from_mode(0o700)).tempdir();
+        created.map(Self).map_err(Error::io("create a temporary directory"))
     }
 
     pub(crate) fn path(&self) -> &Path {
-        &self.0
+        self.0.path()
     }
 
     /// Deletes the directory if it still exists.
     pub(crate) fn remove(&self) -> Result<(), Error> {
         match std::fs::remove_dir_all(&self.0) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
-                Err(Error::Io { action: format!("delete {}", self.0.display()), error })
+                Err(Error::Io { action: format!("delete {}", self.path().display()), error })
             }
             _ => Ok(()),
-        }
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        if let Err(error) = self.remove() {
-            tracing::warn!("{error}");
         }
     }
 }

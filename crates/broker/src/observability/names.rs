@@ -1,7 +1,6 @@
 //! Bounds the names that clients choose, which may have 32 KiB, where a cache, a statistic or a label keeps them.
 
 use std::borrow::Cow;
-use std::fmt::Write;
 
 use sha2::{Digest, Sha256};
 
@@ -16,9 +15,8 @@ pub fn shortened(name: &str) -> Cow<'_, str> {
         return name.into();
     }
     let start = name.get(..name.floor_char_boundary(BYTES_MAX)).unwrap_or_default();
-    let mut short = format!("{start}…");
-    Sha256::digest(name).iter().take(16).for_each(|byte| _ = write!(short, "{byte:02x}"));
-    short.into()
+    let hash = hex::encode(Sha256::digest(name).get(..16).unwrap_or_default());
+    format!("{start}…{hash}").into()
 }
 
 #[cfg(test)]

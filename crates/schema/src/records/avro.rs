@@ -219,14 +219,13 @@ fn binary(bytes: &[u8], logical: Option<Logical>) -> Option<Value> {
 
 /// Formats bytes as a UUID.
 pub fn uuid(bytes: &[u8]) -> String {
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let lengths = [4, 2, 2, 2].into_iter().scan(bytes, |rest, len| {
         let (part, after) = rest.split_at_checked(len)?;
         *rest = after;
-        Some(hex(part))
+        Some(hex::encode(part))
     });
     let mut parts: Vec<_> = lengths.collect();
-    parts.push(hex(bytes.get(10..).unwrap_or_default()));
+    parts.push(hex::encode(bytes.get(10..).unwrap_or_default()));
     parts.join("-")
 }
 

@@ -1,7 +1,5 @@
 //! Reads the names and the validity period of X.509 certificates, and formats names as Java does.
 
-use std::fmt::Write;
-
 use unicode_normalization::UnicodeNormalization;
 use x509_parser::der_parser::asn1_rs::{Any, Oid, Tag};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Name};
@@ -239,12 +237,8 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     {
         return format!("{keyword}={}", escaped(&text));
     }
-    let mut out = format!("{}=#", keyword.unwrap_or(id.as_str()));
-    for byte in der::value(value.tag().0 as u8, value.data) {
-        // Writing into a string does not fail.
-        let _ = write!(out, "{byte:02x}");
-    }
-    out
+    let der = hex::encode(der::value(value.tag().0 as u8, value.data));
+    format!("{}=#{der}", keyword.unwrap_or(id.as_str()))
 }
 
 /// The subject's last common name, which is the host name of a certificate without DNS alternative

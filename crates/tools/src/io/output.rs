@@ -8,6 +8,7 @@ use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 
 use clap::ValueEnum;
 use serde_json::Value;
+use unicode_width::UnicodeWidthStr as _;
 
 use crate::client::text::{escape, escape_json, escape_lines};
 use crate::client::{TopicPartition, by_topic};
@@ -189,7 +190,7 @@ pub(crate) fn table(columns: &[&str], rows: &[Value]) -> String {
         rows.iter().map(|row| columns.iter().map(|name| cell(row.get(*name))).collect()).collect();
     let width = |at: usize| {
         let all = cells.iter().chain([&header]).filter_map(|row| row.get(at));
-        all.map(|text| text.chars().count()).max().unwrap_or(0)
+        all.map(|text| text.width()).max().unwrap_or(0)
     };
     let widths: Vec<usize> = (0..columns.len()).map(width).collect();
     let is_numeric = |name: &&str| {
@@ -202,7 +203,7 @@ pub(crate) fn table(columns: &[&str], rows: &[Value]) -> String {
     for row in std::iter::once(&header).chain(&cells) {
         let mut line = String::new();
         for ((cell, width), right) in row.iter().zip(&widths).zip(&right) {
-            let pad = " ".repeat(width.saturating_sub(cell.chars().count()));
+            let pad = " ".repeat(width.saturating_sub(cell.width()));
             let (before, after) = if *right { (pad.as_str(), "") } else { ("", pad.as_str()) };
             line.extend([before, cell, after, "  "]);
         }

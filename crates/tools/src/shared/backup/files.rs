@@ -77,7 +77,7 @@ impl Hasher {
 
     pub(crate) fn finish(self) -> Checksum {
         let digest = self.context.finish();
-        let sha256 = digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        let sha256 = hex::encode(digest);
         Checksum { bytes: self.bytes, sha256 }
     }
 }

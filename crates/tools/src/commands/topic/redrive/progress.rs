@@ -152,11 +152,7 @@ fn group_name(args: &Args) -> String {
         args.filter.as_ref().map(|filter| format!("{}\n{}", args.decoding.summary(), filter.text));
     let identity =
         format!("{}\n{}", args.to.as_deref().unwrap_or_default(), filter.unwrap_or_default());
-    let hash: String = digest(&SHA256, identity.as_bytes())
-        .as_ref()
-        .iter()
-        .take(HASH_DIGITS / 2)
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let mut hash = hex::encode(digest(&SHA256, identity.as_bytes()));
+    hash.truncate(HASH_DIGITS);
     format!("{}{}-{hash}", args.group_prefix, args.topic)
 }
