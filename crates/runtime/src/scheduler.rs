@@ -34,17 +34,11 @@ pub trait Runtime: Send + Sync + 'static {
     fn disk_stall_blocks(&self, log_dir: &Path) -> bool;
     /// Ends the process after a fatal error that a restart may fix.
     fn exit(&self, reason: &str);
-
     /// Like [`Runtime::disk_stall`], but without fsyncs.
-    fn disk_pause(&self, _log_dir: &Path) -> Duration {
-        Duration::ZERO
-    }
-
+    fn disk_pause(&self, log_dir: &Path) -> Duration;
     /// Whether the calling thread may write to a log directory itself, rather than in a job. A timer thread and the
     /// metadata publisher may not, because any write can pause. Nor may a network thread while the directory is known to be slow.
-    fn may_write_inline(&self, _log_dir: &Path) -> bool {
-        true
-    }
+    fn may_write_inline(&self, log_dir: &Path) -> bool;
 
     /// Returns 128 unpredictable bits.
     fn random_u128(&self) -> u128 {

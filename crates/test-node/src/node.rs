@@ -24,6 +24,7 @@ use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 use ottla_raft::{ControlPlace, ControlRecord, VoterSet, encode_control, snapshot_header};
+use ottla_runtime::MemoryPlan;
 use ottla_storage::OpenFiles;
 use ottla_storage::dirs::{FormatParams, LogDirs, MetadataDir, OpenDirs, format_dirs};
 use ottla_testkit::{MemDisk, Rng};
@@ -32,7 +33,8 @@ use ottla_tiered::test_store::TestStore;
 use parking_lot::Mutex;
 
 pub const DIR: &str = "/data";
-const CLUSTER: &str = "BkTIgbM1R8Kca0FJ7O2L0Q";
+/// The cluster id of every formatted disk.
+pub const CLUSTER: &str = "BkTIgbM1R8Kca0FJ7O2L0Q";
 const START_MS: i64 = 1_700_000_000_000;
 
 /// The environment: time stands still and jobs wait until the test says otherwise.
@@ -53,7 +55,7 @@ struct WorldState {
     calls: Vec<Call>,
     /// The configuration that was last put in force for connections.
     limits: Option<BrokerConfig>,
-    log_levels: Option<String>,
+    log_levels: Vec<String>,
     gave_up: Option<String>,
     /// Since when a disk operation hangs, in milliseconds.
     hung_since: Option<i64>,
@@ -72,7 +74,7 @@ impl World {
             jobs: VecDeque::new(),
             calls: Vec::new(),
             limits: None,
-            log_levels: None,
+            log_levels: Vec::new(),
             gave_up: None,
             hung_since: None,
             paused_dir: None,
@@ -96,8 +98,8 @@ impl World {
         self.state.lock().limits.clone()
     }
 
-    /// What the process log was told last.
-    pub fn log_levels(&self) -> Option<String> {
+    /// The directives that the process log received, oldest first.
+    pub fn log_levels(&self) -> Vec<String> {
         self.state.lock().log_levels.clone()
     }
 
@@ -166,6 +168,12 @@ impl Env for World {
 
     fn schedule(&self, _at: Monotonic) {}
 
+    fn schedule_control(&self, _at: Monotonic) {}
+
+    fn memory(&self) -> MemoryPlan {
+        MemoryPlan::new(8 << 30)
+    }
+
     fn run_blocking(&self, work: &mut dyn FnMut()) {
         self.state.lock().blocking_runs += 1;
         work();
@@ -179,6 +187,10 @@ impl Env for World {
             return Duration::from_millis(state.millis.abs_diff(*since));
         }
         Duration::from_millis(state.hung_since.map_or(0, |since| state.millis.abs_diff(since)))
+    }
+
+    fn disk_stall_blocks(&self, _log_dir: &Path) -> bool {
+        true
     }
 
     fn disk_pause(&self, log_dir: &Path) -> Duration {
@@ -210,7 +222,7 @@ impl Env for World {
     }
 
     fn set_log_levels(&self, directives: &str) {
-        self.state.lock().log_levels = Some(directives.to_owned());
+        self.state.lock().log_levels.push(directives.to_owned());
     }
 }
 

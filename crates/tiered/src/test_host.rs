@@ -56,6 +56,12 @@ impl Runtime for Host {
     fn disk_stall_blocks(&self, _: &Path) -> bool {
         false
     }
+    fn disk_pause(&self, _: &Path) -> Duration {
+        Duration::ZERO
+    }
+    fn may_write_inline(&self, _: &Path) -> bool {
+        true
+    }
     fn exit(&self, reason: &str) {
         panic!("{reason}");
     }

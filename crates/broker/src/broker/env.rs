@@ -18,6 +18,9 @@ use crate::clients::quotas::IpRates;
 use crate::observability::audit::{AuditEvent, Forwarder};
 
 /// The broker's environment. Only [`Env::run_blocking`] and [`Env::report`] may take long to return.
+///
+/// Every method that selects a path in the core is required. The methods with a default serve the parts that only the
+/// server has: the audit log, the console, the listeners and the process log.
 pub trait Env: Send + Sync + 'static {
     /// Reads the wall clock and the monotonic clock.
     fn now(&self) -> Now;
@@ -39,58 +42,39 @@ pub trait Env: Send + Sync + 'static {
 
     /// Calls `Broker::tick_control` or `Broker::tick` at `at` or earlier. An environment with threads gives
     /// the control plane a timer of its own, so that heartbeats and elections never wait for partition I/O.
-    fn schedule_control(&self, at: Monotonic) {
-        self.schedule(at);
-    }
+    fn schedule_control(&self, at: Monotonic);
 
     /// Returns the default memory budgets, which scale with the process's memory limit.
-    fn memory(&self) -> MemoryPlan {
-        MemoryPlan::new(8 << 30)
-    }
+    fn memory(&self) -> MemoryPlan;
 
     /// Runs a long computation on the calling thread. Other threads take over its connections meanwhile.
-    fn run_blocking(&self, work: &mut dyn FnMut()) {
-        work();
-    }
+    fn run_blocking(&self, work: &mut dyn FnMut());
 
     /// Writes an event to the audit log, if there is one. `forwarder` is set for a request that arrived in an Envelope.
     fn audit(&self, _event: &AuditEvent<'_>, _forwarder: Option<&Forwarder>) {}
 
     /// Returns how long the oldest unfinished disk operation in a log directory has been running.
-    fn disk_stall(&self, _log_dir: &Path) -> Duration {
-        Duration::ZERO
-    }
+    fn disk_stall(&self, log_dir: &Path) -> Duration;
 
     /// Whether the operation that [`Env::disk_stall`] measures may block request threads. False for an fsync
     /// that holds no partition lock.
-    fn disk_stall_blocks(&self, _log_dir: &Path) -> bool {
-        true
-    }
+    fn disk_stall_blocks(&self, log_dir: &Path) -> bool;
 
     /// Like [`Env::disk_stall`], but without fsyncs, which rarely hold a partition's lock.
-    fn disk_pause(&self, _log_dir: &Path) -> Duration {
-        Duration::ZERO
-    }
+    fn disk_pause(&self, log_dir: &Path) -> Duration;
 
     /// Whether a network thread has been blocked for several milliseconds. This must be cheap.
-    fn has_blocked_threads(&self) -> bool {
-        false
-    }
+    fn has_blocked_threads(&self) -> bool;
 
     /// See [`ottla_runtime::Runtime::may_write_inline`].
-    fn may_write_inline(&self, _log_dir: &Path) -> bool {
-        true
-    }
+    fn may_write_inline(&self, log_dir: &Path) -> bool;
 
-    /// Sends a request to another node, and passes the response or error to [`Call::complete`]. An
-    /// environment without a network drops the request.
-    fn send(&self, _call: Call) {}
+    /// Sends a request to another node, and passes the response or error to [`Call::complete`].
+    fn send(&self, call: Call);
 
     /// Returns the object store of tiered storage. A broker that enables tiered storage calls this once, and
     /// does not start without a store.
-    fn object_store(&self) -> Option<Arc<dyn ObjectStore>> {
-        None
-    }
+    fn object_store(&self) -> Option<Arc<dyn ObjectStore>>;
 
     /// Answers a query from another node's web console; `None` if this node has no console. May block.
     fn report(&self, _broker: &Broker, _request: &[u8]) -> Option<Bytes> {
@@ -118,8 +102,8 @@ pub trait Env: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Exits with code 1 after a fatal error that a restart may fix. The default does nothing.
-    fn give_up(&self, _reason: &str) {}
+    /// Exits with code 1 after a fatal error that a restart may fix.
+    fn give_up(&self, reason: &str);
 
     /// Replaces the levels of the process log, if there is one. The directives are a comma-separated list of
     /// `level` or `target=level`; later entries override earlier ones.

@@ -1,10 +1,9 @@
 //! The administrative APIs, request in and answer out, as Kafka 4.4.0 was observed to answer.
 
-mod common;
-
-use common::{CLUSTER, DIR, TestBroker};
+use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::messages as m;
 use ottla_protocol::{ErrorCode, Uuid};
+use ottla_test_node::{CLUSTER, Client, DIR, Node, formatted};
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -15,6 +14,24 @@ const LOGGER: i8 = 8;
 
 fn error(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap()
+}
+
+/// A broker, and a client's connection to it.
+struct TestBroker {
+    node: Node,
+    client: Client,
+}
+
+impl TestBroker {
+    fn start() -> Self {
+        let settings = [("offsets.topic.num.partitions", "2")];
+        let node = Node::start_with(&formatted(), &settings).unwrap();
+        Self { client: node.connect(), node }
+    }
+
+    fn call<R: ApiRequest>(&mut self, version: i16, request: &R) -> R::Response {
+        self.client.call(&self.node, version, request)
+    }
 }
 
 fn create_topic(broker: &mut TestBroker, name: &str) {
@@ -78,7 +95,7 @@ fn loggers_and_other_brokers_are_answered_here_and_the_rest_by_the_controller() 
     );
     let refused = InvalidRequest;
     assert_eq!(got, [None, None, UnknownTopicOrPartition, refused, refused, refused, None]);
-    assert_eq!(broker.env.log_levels.lock().as_slice(), ["info,ottla_broker::request::api=DEBUG"]);
+    assert_eq!(broker.node.world.log_levels(), ["info,ottla_broker::request::api=DEBUG"]);
 
     for (wish, want) in [
         ((name, SET, Some("LOUD")), InvalidConfig),
@@ -90,7 +107,7 @@ fn loggers_and_other_brokers_are_answered_here_and_the_rest_by_the_controller() 
     ] {
         assert_eq!(alter(&mut broker, &[(LOGGER, "1", &[wish])]), [want], "{wish:?}");
     }
-    assert_eq!(broker.env.log_levels.lock().len(), 2, "what is refused changes nothing");
+    assert_eq!(broker.node.world.log_levels().len(), 2, "what is refused changes nothing");
     let twice: Wish<'_> = (LOGGER, "1", &[(name, SET, Some("DEBUG"))]);
     assert_eq!(alter(&mut broker, &[twice, twice]), [InvalidRequest; 2]);
 }

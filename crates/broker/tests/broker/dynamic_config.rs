@@ -562,11 +562,11 @@ fn a_sasl_setting_that_the_listener_would_ignore_is_rejected_and_can_be_deleted(
 #[test]
 fn the_process_log_gets_its_new_level() {
     let node = node();
-    assert_eq!(node.world.log_levels(), None);
+    assert_eq!(node.world.log_levels(), [""; 0]);
     set(&node, (BROKER, ""), ("ottla.log.level", Some("warn,ottla_net=debug")));
-    assert_eq!(node.world.log_levels().as_deref(), Some("warn,ottla_net=debug"));
+    assert_eq!(node.world.log_levels(), ["warn,ottla_net=debug"]);
     set(&node, (BROKER, ""), ("ottla.log.level", None));
-    assert_eq!(node.world.log_levels().as_deref(), Some("info"));
+    assert_eq!(node.world.log_levels(), ["warn,ottla_net=debug", "info"]);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use ottla_broker::jobs::Job;
 use ottla_broker::wait::Wake;
 use ottla_broker::{Call, Env};
 use ottla_protocol::ids::{Monotonic, Now};
+use ottla_runtime::MemoryPlan;
 use ottla_testkit::Rng;
 use ottla_tiered::ObjectStore;
 use parking_lot::Mutex;
@@ -120,6 +121,14 @@ impl Env for SimEnv {
         }
     }
 
+    fn memory(&self) -> MemoryPlan {
+        MemoryPlan::new(8 << 30)
+    }
+
+    fn run_blocking(&self, work: &mut dyn FnMut()) {
+        work();
+    }
+
     fn disk_stall(&self, log_dir: &Path) -> Duration {
         let state = self.state.lock();
         let stall = state.stall.filter(|(dir, _)| log_dir == Path::new(dir));
@@ -130,6 +139,18 @@ impl Env for SimEnv {
 
     fn disk_stall_blocks(&self, log_dir: &Path) -> bool {
         self.state.lock().stall.is_some_and(|(dir, _)| log_dir == Path::new(dir))
+    }
+
+    fn disk_pause(&self, _log_dir: &Path) -> Duration {
+        Duration::ZERO
+    }
+
+    fn has_blocked_threads(&self) -> bool {
+        false
+    }
+
+    fn may_write_inline(&self, _log_dir: &Path) -> bool {
+        true
     }
 
     fn give_up(&self, why: &str) {

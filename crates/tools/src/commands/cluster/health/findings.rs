@@ -71,7 +71,7 @@ fn remedy(start: &str, finding: &Finding) -> Option<String> {
 }
 
 /// Whether printing the remedy would repeat the end of the message, as for an issue of a log directory. Only the text
-/// shows that: a node of any release may have written the message, and the released `Finding` cannot get another field.
+/// shows that, because a node of any release may have written the message.
 fn message_includes_remedy(finding: &Finding) -> bool {
     finding.message.ends_with(finding.remedy)
 }
