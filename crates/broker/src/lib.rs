@@ -1,7 +1,7 @@
 //! A Kafka broker and controller as a library: it turns request frames into response frames.
 //!
 //! The components are listed in dependency order. Each one uses only those above it and the crates
-//! `ottla_runtime`, `ottla_rpc` and `ottla_replication`:
+//! `ottla_runtime`, `ottla_runtime::rpc` and `ottla_replication`:
 //!
 //! 1. [`observability`]: metrics, health issues, the audit log and log levels.
 //! 2. [`log`]: the log directories, and the background work on their logs.
@@ -36,7 +36,7 @@ pub use lifecycle::{Stage, StartupWait};
 pub use log::OpenTask;
 pub use ottla_replication::Partitions;
 pub use ottla_replication::partition::Partition;
-pub use ottla_rpc::{CallError, Channel, ForwardedClient, TrafficClass};
+pub use ottla_runtime::rpc::{CallError, Channel, ForwardedClient, TrafficClass};
 pub use ottla_runtime::{Identity, MemoryPlan, wait};
 pub use ottla_security::principal::ANONYMOUS;
 pub use request::connection::{Connection, IN_FLIGHT_MAX, INSIDE, NODE_PRINCIPAL, Part, Response};

@@ -1,3 +1,3 @@
 //! The measurement of consumer lag, which the console shares with the metrics.
 
-pub use ottla_lag::{Detail, GroupLag, GroupSummary, LagCache, PartitionLag};
+pub use ottla_local::lag::{Detail, GroupLag, GroupSummary, LagCache, PartitionLag};

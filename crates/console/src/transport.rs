@@ -156,7 +156,7 @@ impl PeerConnection {
 
 /// Extracts the inner response from an Envelope response.
 pub(crate) fn open_envelope(response: Bytes) -> Outcome<Bytes> {
-    // The version in which `ottla_rpc` encodes every Envelope.
+    // The version in which `ottla_runtime::rpc` encodes every Envelope.
     let version = 0;
     let (_, envelope) = decode_response::<EnvelopeRequest>(response, version)
         .map_err(|error| Failure::Failed(error.to_string()))?;

@@ -34,6 +34,7 @@ pub mod mirror;
 pub mod names;
 mod periodic;
 pub mod placement;
+pub mod planner;
 mod random;
 mod record;
 mod recovery;

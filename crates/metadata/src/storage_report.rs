@@ -8,8 +8,8 @@
 //! The report is big-endian. It holds a `u16` count of disks, each disk's total and free bytes, and
 //! then each replica's topic id, partition and size. Any change to this format requires a new tag.
 
+use crate::planner::Disk;
 use bytes::{Buf, BufMut, Bytes};
-use ottla_planner::Disk;
 use ottla_protocol::Uuid;
 use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::ids::PartitionIndex;

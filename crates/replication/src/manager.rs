@@ -13,7 +13,7 @@ use ottla_metadata::Image;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_protocol::messages::BrokerHeartbeatRequest;
-use ottla_rpc::{ControllerClient, PeerClient, Sender};
+use ottla_runtime::rpc::{ControllerClient, PeerClient, Sender};
 use ottla_runtime::{MetadataCache, Scheduler};
 
 use crate::Partitions;

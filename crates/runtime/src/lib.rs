@@ -3,12 +3,14 @@
 //! - [`Runtime`] and [`Scheduler`]: time, randomness and job submission, from the server or the simulation.
 //! - [`MetadataCache`]: the committed metadata and the effective configuration.
 //! - [`wait`]: parked requests and promises.
+//! - [`rpc`]: requests between nodes.
 
 mod cache;
 mod counter;
 mod freshness;
 mod log_limit;
 mod memory;
+pub mod rpc;
 mod scheduler;
 mod sync;
 mod token_bucket;

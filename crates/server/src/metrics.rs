@@ -26,7 +26,7 @@ use std::time::Duration;
 use ottla_broker::Broker;
 use ottla_broker::clients::quotas::{Quota, Usage};
 use ottla_broker::observability::metrics::TopicCounts;
-use ottla_lag::Detail;
+use ottla_local::lag::Detail;
 use ottla_metadata::Image;
 use ottla_protocol::ApiKey;
 use ottla_protocol::ids::Timestamp;

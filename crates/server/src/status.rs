@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use ottla_broker::{Broker, StartupWait};
-use ottla_lag::LagCache;
+use ottla_local::lag::LagCache;
 use ottla_net::{NetMetrics, NetServer};
 use parking_lot::Mutex;
 

@@ -12,7 +12,7 @@ use ottla_locks::Mutex;
 use ottla_metadata::{ConfigResource, ControllerCommand, ControllerResponse};
 use ottla_protocol::ids::{Monotonic, Offset};
 use ottla_protocol::{ErrorCode, Uuid};
-use ottla_rpc::{ControllerClient, ControllerReply};
+use ottla_runtime::rpc::{ControllerClient, ControllerReply};
 use ottla_runtime::{MetadataCache, Scheduler};
 
 use crate::layout::cluster::{self, IDENTITY, Identity};

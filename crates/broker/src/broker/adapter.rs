@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_raft::Address;
 use ottla_replication::ReplicaManager;
-use ottla_rpc::{
+use ottla_runtime::rpc::{
     BrokerLiveness, CallError, Channel, ControllerChannel, OnResponse, PeerClient, Route,
     TrafficClass, Transport,
 };

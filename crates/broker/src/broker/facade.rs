@@ -13,7 +13,7 @@ use ottla_protocol::messages::CreateTopicsRequest;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_replication::LocalLogs;
 use ottla_replication::partition::Directory;
-use ottla_rpc::{
+use ottla_runtime::rpc::{
     Address, CallError, ControllerReply, ForwardedClient, TrafficClass, Transport, broker_address,
 };
 use ottla_runtime::wait::{Promise, Waiter};

@@ -22,8 +22,8 @@ pub use adapter::Call;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::partition::{Directory, PAUSE_PATIENCE};
 use ottla_replication::{Partitions, ReplicaManager};
-use ottla_rpc::BrokerLiveness;
 use ottla_runtime::MetadataCache;
+use ottla_runtime::rpc::BrokerLiveness;
 use ottla_tiered::RemoteLogManager;
 
 use crate::broker::adapter::EnvAdapter;

@@ -15,7 +15,7 @@ use ottla_protocol::ids::BrokerId;
 use ottla_raft::Endpoint;
 use ottla_replication::partition::Directory;
 use ottla_replication::{Partitions, ReplicaManager};
-use ottla_rpc::BrokerLiveness;
+use ottla_runtime::rpc::BrokerLiveness;
 use ottla_runtime::{Identity, MemoryPlan, MetadataCache, Runtime};
 use ottla_security::SuperUsersError;
 use ottla_storage::dirs::{DirsError, LogDirs};

@@ -19,7 +19,7 @@ use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_protocol::private_tags::{self, PrivateField};
 use ottla_replication::partition::PAUSE_PATIENCE;
 pub use ottla_replication::partition::PartitionId;
-use ottla_rpc::{CallError, Sender, TrafficClass, broker_address};
+use ottla_runtime::rpc::{CallError, Sender, TrafficClass, broker_address};
 use ottla_runtime::wait::Promise;
 
 use crate::coordinator::share::SHARE_STATE_TOPIC;

@@ -30,7 +30,7 @@ use ottla_metadata::{Image, MetadataDelta};
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now};
 use ottla_replication::Partitions;
 use ottla_replication::partition::{Directory, Partition};
-use ottla_rpc::{PeerClient, Sender};
+use ottla_runtime::rpc::{PeerClient, Sender};
 use ottla_runtime::{MetadataCache, Scheduler};
 
 use self::group::GroupCoordinator;

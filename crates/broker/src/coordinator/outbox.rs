@@ -12,7 +12,7 @@ use ottla_locks::Mutex;
 use ottla_metadata::Image;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::{ErrorCode, Uuid};
-use ottla_rpc::{Channel, Route, TrafficClass};
+use ottla_runtime::rpc::{Channel, Route, TrafficClass};
 
 use crate::coordinator::Coordinators;
 use crate::coordinator::share_rpc::ShareBatch;

@@ -8,7 +8,7 @@ use ottla_locks::Mutex;
 use ottla_metadata::{ControllerResponse, Image, RestoredTopic};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::ProducerId;
-use ottla_rpc::ControllerReply;
+use ottla_runtime::rpc::ControllerReply;
 use ottla_runtime::wait::{Promise, WaitList, Waiter, Wakes, lock_and_wake};
 
 /// This broker's current block of producer ids.

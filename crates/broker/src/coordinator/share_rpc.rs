@@ -13,7 +13,7 @@ use ottla_protocol::messages::{
     write_share_group_state_request as write,
 };
 use ottla_protocol::{ErrorCode, Uuid, messages as m};
-use ottla_rpc::Sender;
+use ottla_runtime::rpc::Sender;
 
 use crate::coordinator::Coordinators;
 use crate::coordinator::outbox::{Batch, CHANNELS, Outbox, Outboxes, Slot, Target, decode_error};

@@ -15,7 +15,7 @@ use ottla_protocol::messages::{
     WriteTxnMarkersResponse, add_partitions_to_txn_request as add,
     write_txn_markers_request as write,
 };
-use ottla_rpc::Sender;
+use ottla_runtime::rpc::Sender;
 use ottla_runtime::wait::Promise;
 
 use crate::coordinator::Coordinators;

@@ -7,7 +7,7 @@ use ottla_locks::Mutex;
 use ottla_metadata::ControllerCommand;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_protocol::messages::ControllerRegistrationRequest;
-use ottla_rpc::ControllerReply;
+use ottla_runtime::rpc::ControllerReply;
 use ottla_runtime::wait::Promise;
 
 use super::{NodeLifecycle, tick_waiter};

@@ -13,8 +13,8 @@ use ottla_protocol::ids::{BrokerId, Monotonic, Now, PartitionIndex};
 use ottla_protocol::messages::alter_partition_request::{BrokerState, PartitionData};
 use ottla_replication::partition::Partition;
 use ottla_replication::{LocalLogs, alter_partition_command, alter_partition_errors};
-use ottla_rpc::ControllerReply;
 use ottla_runtime::LogLimit;
+use ottla_runtime::rpc::ControllerReply;
 use ottla_runtime::wait::Promise;
 
 use super::{NodeLifecycle, tick_waiter};

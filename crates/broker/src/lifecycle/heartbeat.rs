@@ -13,8 +13,8 @@ use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now};
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerRegistrationRequest};
 use ottla_replication::LocalLogs;
 use ottla_replication::partition::is_directory_id;
-use ottla_rpc::ControllerReply;
 use ottla_runtime::Runtime;
+use ottla_runtime::rpc::ControllerReply;
 use ottla_runtime::wait::{Promise, WaitList, Waiter, Wake, lock_and_wake};
 
 use super::NodeLifecycle;

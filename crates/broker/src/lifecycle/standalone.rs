@@ -3,7 +3,7 @@
 use ottla_config::keys;
 use ottla_metadata::{ControllerCommand, ControllerResponse};
 use ottla_protocol::ErrorCode;
-use ottla_rpc::ControllerReply;
+use ottla_runtime::rpc::ControllerReply;
 
 use super::NodeLifecycle;
 

@@ -2,7 +2,7 @@
 
 use ottla_protocol::ErrorCode;
 use ottla_raft::Address;
-use ottla_rpc::CallError;
+use ottla_runtime::rpc::CallError;
 
 use super::{NodeLifecycle, Stage};
 use crate::quorum::Contact;

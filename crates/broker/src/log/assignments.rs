@@ -12,7 +12,7 @@ use ottla_protocol::messages::assign_replicas_to_dirs_request::{
     DirectoryData, PartitionData, TopicData,
 };
 use ottla_replication::partition::is_directory_id;
-use ottla_rpc::ControllerClient;
+use ottla_runtime::rpc::ControllerClient;
 
 use super::context::LogContext;
 use super::moves::MoveTable;

@@ -67,7 +67,7 @@ use ottla_locks::{Mutex, RwLock};
 use ottla_metadata::{Image, TopicImage};
 use ottla_replication::partition::{Directory, Partition, PartitionId};
 use ottla_replication::{LocalLogs, Partitions};
-use ottla_rpc::ControllerClient;
+use ottla_runtime::rpc::ControllerClient;
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::dirs::{DirsError, LogDirs};
 use ottla_storage::{ColdRead, Disk, LogDisk, LogSettings, OpenFiles, UnreadablePages};

@@ -25,8 +25,7 @@ const LOGGERS: [(&str, &str); 10] = [
 ];
 
 /// The crates that `kafka.server` covers.
-const BROKER_CRATES: [&str; 4] =
-    ["ottla_broker", "ottla_replication", "ottla_rpc", "ottla_runtime"];
+const BROKER_CRATES: [&str; 3] = ["ottla_broker", "ottla_replication", "ottla_runtime"];
 
 /// The logger levels that admin clients have set, by logger name.
 #[derive(Default)]
@@ -120,8 +119,7 @@ mod tests {
         let loggers = Loggers::default();
         assert_eq!(level_of(&loggers, "kafka.server.KafkaApis"), "WARN");
         let directives = loggers.change(&[("kafka.server", Some("DEBUG"))], "warn");
-        let crates =
-            "ottla_broker=DEBUG,ottla_replication=DEBUG,ottla_rpc=DEBUG,ottla_runtime=DEBUG";
+        let crates = "ottla_broker=DEBUG,ottla_replication=DEBUG,ottla_runtime::rpc=DEBUG,ottla_runtime=DEBUG";
         assert_eq!(directives, format!("warn,{crates}"));
         assert_eq!(level_of(&loggers, "kafka.server.KafkaApis"), "DEBUG");
         assert_eq!(level_of(&loggers, "kafka.network"), "WARN");

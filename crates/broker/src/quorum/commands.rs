@@ -7,8 +7,10 @@ use ottla_metadata::{
 };
 use ottla_protocol::ids::{BrokerId, Now, Offset};
 use ottla_protocol::messages::BrokerRegistrationRequest;
-use ottla_rpc::{BrokerLiveness, ControllerChannel, ControllerClient, ControllerReply, Probe};
 use ottla_runtime::Runtime;
+use ottla_runtime::rpc::{
+    BrokerLiveness, ControllerChannel, ControllerClient, ControllerReply, Probe,
+};
 use ottla_runtime::wait::Promise;
 use ottla_security::principal::ANONYMOUS;
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::BrokerId;
 use ottla_raft::{Address, Voter};
-use ottla_rpc::CallError;
+use ottla_runtime::rpc::CallError;
 
 use super::MetadataQuorum;
 

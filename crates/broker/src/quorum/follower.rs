@@ -20,7 +20,7 @@ use ottla_protocol::{ErrorCode, Records, Uuid};
 use ottla_raft::{
     Address, FetchAction, FetchFailure, FetchValidation, Fetched, OutboundFetch, SnapshotKey,
 };
-use ottla_rpc::{CallError, Sender, TrafficClass};
+use ottla_runtime::rpc::{CallError, Sender, TrafficClass};
 
 use super::drive::Effects;
 use super::{MetadataQuorum, QuorumError, QuorumJob, State, open, snapshot};

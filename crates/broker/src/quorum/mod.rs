@@ -60,8 +60,8 @@ use ottla_raft::{
     VoterSet,
 };
 use ottla_replication::partition::Directory;
-pub(crate) use ottla_rpc::ControllerReply;
-use ottla_rpc::{BrokerLiveness, ControllerChannel, PeerClient, Sender};
+pub(crate) use ottla_runtime::rpc::ControllerReply;
+use ottla_runtime::rpc::{BrokerLiveness, ControllerChannel, PeerClient, Sender};
 use ottla_runtime::wait::{Promise, WaitList};
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::{AppendError, DeleteWork, Disk, Log, StorageError, is_temporary};

@@ -17,7 +17,7 @@ use ottla_raft::{
     VoterSet, VoterSource, decode_control,
 };
 use ottla_replication::partition::Directory;
-use ottla_rpc::{BrokerLiveness, ControllerChannel, PeerClient, Transport};
+use ottla_runtime::rpc::{BrokerLiveness, ControllerChannel, PeerClient, Transport};
 use ottla_runtime::wait::WaitList;
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::{Disk, Log, LogDisk, LogSettings, OpenFiles, OpenLog, UnreadablePages};

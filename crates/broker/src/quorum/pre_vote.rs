@@ -11,7 +11,7 @@ use ottla_protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, VoteRequest, VoteResponse,
 };
 use ottla_raft::RaftResponse;
-use ottla_rpc::{CallError, Sender, TrafficClass};
+use ottla_runtime::rpc::{CallError, Sender, TrafficClass};
 
 use super::MetadataQuorum;
 use super::requests::{Sent, parse_vote};

@@ -19,7 +19,7 @@ use ottla_raft::{
     Address, BeginEpochRequest, EndEpochRequest, Endpoint, Input, OutboundRequest, RaftRequest,
     RaftResponse, Rejection, ReplicaKey, RequestOutcome, VoteResult, Voter, VoterChange,
 };
-use ottla_rpc::{CallError, Sender, TrafficClass};
+use ottla_runtime::rpc::{CallError, Sender, TrafficClass};
 use ottla_runtime::wait::Promise;
 
 use super::drive::{RaftStep, Requester};

@@ -11,8 +11,8 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::messages::CreateTopicsRequest;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
-use ottla_rpc::{ControllerReply, FORWARD_TIMEOUT};
 use ottla_runtime::Runtime;
+use ottla_runtime::rpc::{ControllerReply, FORWARD_TIMEOUT};
 
 use crate::coordinator::internal_topics::{automatic_topic, creation_error};
 use crate::observability::audit;

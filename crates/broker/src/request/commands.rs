@@ -8,8 +8,8 @@ use ottla_metadata::{ControllerCommand, MutationQuota};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::ProducerId;
 use ottla_protocol::messages::AllocateProducerIdsRequest;
-use ottla_rpc::ControllerReply;
 use ottla_runtime::Runtime;
+use ottla_runtime::rpc::ControllerReply;
 use ottla_runtime::wait::Promise;
 
 use crate::clients::listener::ListenerKind;

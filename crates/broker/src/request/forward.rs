@@ -8,7 +8,7 @@ use ottla_protocol::frame::decode_response;
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};
 use ottla_protocol::{ApiKey, ErrorCode};
-use ottla_rpc::{FORWARD_TIMEOUT, ForwardedClient};
+use ottla_runtime::rpc::{FORWARD_TIMEOUT, ForwardedClient};
 use ottla_runtime::wait::Promise;
 
 use crate::request::api::create_topics::NewTopics;

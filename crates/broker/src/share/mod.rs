@@ -40,7 +40,7 @@ use ottla_protocol::ids::{Monotonic, Now};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_replication::Partitions;
 use ottla_replication::partition::{PAUSE_PATIENCE, Partition};
-use ottla_rpc::{ControllerClient, PeerClient, Sender};
+use ottla_runtime::rpc::{ControllerClient, PeerClient, Sender};
 use ottla_runtime::wait::Promise;
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_tiered::reader::RemoteReader;

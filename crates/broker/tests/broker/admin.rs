@@ -3,7 +3,7 @@
 use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::messages as m;
 use ottla_protocol::{ErrorCode, Uuid};
-use ottla_test_node::{CLUSTER, Client, DIR, Node, formatted};
+use ottla_test_node::node::{CLUSTER, Client, DIR, Node, formatted};
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;

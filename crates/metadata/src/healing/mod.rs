@@ -16,8 +16,8 @@ mod step;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use crate::planner::{Change, Goal, Plan};
 use ottla_config::keys;
-use ottla_planner::{Change, Goal, Plan};
 use ottla_protocol::ids::{BrokerId, Monotonic};
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
@@ -357,7 +357,7 @@ impl Healer {
         let mut stuck = plan
             .blocked
             .iter()
-            .filter(|one| !is_moving || one.obstacle != ottla_planner::Obstacle::Reassigning);
+            .filter(|one| !is_moving || one.obstacle != crate::planner::Obstacle::Reassigning);
         if let Some(first) = stuck.next() {
             let warning = format!(
                 "self-healing cannot {task} in {} partition(s), such as {}-{}: {}",

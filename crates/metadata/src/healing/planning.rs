@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
-use ottla_planner::{BrokerState, Goal, Plan};
+use crate::planner::{BrokerState, Goal, Plan};
 
 use super::reports::Reports;
 use crate::image::Image;
@@ -55,7 +55,7 @@ impl PlanningTask {
         }
         let is_fill = matches!(self.goal, Goal::Fill { .. });
         let layout = self.reports.layout(&self.image, self.default_min_isr, is_fill);
-        let plan = ottla_planner::plan(&layout, &self.goal);
+        let plan = crate::planner::plan(&layout, &self.goal);
         let mut filled = BTreeSet::new();
         if let Goal::Fill { brokers, .. } = &self.goal
             && plan.changes.is_empty()

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_planner::{Broker, BrokerState, Layout, Partition};
+use crate::planner::{Broker, BrokerState, Layout, Partition};
 use ottla_protocol::ids::{BrokerId, Monotonic};
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_planner::Change;
+use crate::planner::Change;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 
 use super::Settings;

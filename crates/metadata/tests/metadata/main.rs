@@ -18,6 +18,7 @@ mod fast_failover;
 mod healing;
 mod kafka_log;
 mod leadership;
+mod planner;
 mod recovery;
 mod request_limits;
 mod security;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ottla_protocol::ids::{BrokerId, Monotonic};
-use ottla_rpc::Channel;
+use ottla_runtime::rpc::Channel;
 
 use super::fetch_size::{FetchLimits, FetchSize};
 use crate::{FetchPlan, Fetcher, PartitionKey};

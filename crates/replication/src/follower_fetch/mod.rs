@@ -37,7 +37,7 @@ use ottla_metadata::{Image, PartitionImage, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionIndex};
-use ottla_rpc::{Route, Sender, TrafficClass};
+use ottla_runtime::rpc::{Route, Sender, TrafficClass};
 use ottla_runtime::{LogLimit, MetadataCache};
 
 use self::assignment::{Assignments, FetcherSettings, Placement};

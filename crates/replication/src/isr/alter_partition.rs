@@ -14,7 +14,7 @@ use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, PartitionIndex};
 use ottla_protocol::messages::AlterPartitionRequest;
 use ottla_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use ottla_protocol::{ErrorCode, Uuid};
-use ottla_rpc::ControllerReply;
+use ottla_runtime::rpc::ControllerReply;
 use ottla_runtime::wait::Promise;
 use ottla_runtime::{LogLimit, MetadataCache};
 

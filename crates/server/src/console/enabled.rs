@@ -12,7 +12,7 @@ use bytes::Bytes;
 use ottla_broker::{Broker, Listener};
 use ottla_config::BrokerConfig;
 use ottla_console::{Host, Process, Sampler};
-use ottla_lag::LagCache;
+use ottla_local::lag::LagCache;
 
 use super::socket_owner;
 use crate::background::{BackgroundThread, StopSignal};

@@ -2,7 +2,7 @@
 
 use ottla_broker::Broker;
 use ottla_broker::coordinator::group::OFFSETS_TOPIC;
-use ottla_lag::{GroupLag, Lags, PartitionLag};
+use ottla_local::lag::{GroupLag, Lags, PartitionLag};
 use ottla_protocol::ids::Timestamp;
 
 use crate::metrics::{Labels, OTHER, Page, SERIES_MAX, declared, reports_for_cluster};
@@ -147,7 +147,7 @@ fn unavailable_coordinators(broker: &Broker) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use ottla_lag::GroupSummary;
+    use ottla_local::lag::GroupSummary;
     use ottla_protocol::Uuid;
     use ottla_protocol::ids::PartitionIndex;
 

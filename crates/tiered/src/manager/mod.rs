@@ -38,7 +38,7 @@ use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Monotonic, Offset};
 use ottla_replication::partition::Partition;
 use ottla_replication::{PartitionKey, Partitions, RemoteBoundary, RemoteLogs};
-use ottla_rpc::ControllerClient;
+use ottla_runtime::rpc::ControllerClient;
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::RemoteState;
 

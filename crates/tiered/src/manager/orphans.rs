@@ -15,7 +15,7 @@ use ottla_metadata::{ControllerCommand, ControllerResponse};
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::AllocateProducerIdsRequest;
 use ottla_replication::PartitionKey;
-use ottla_rpc::ControllerReply;
+use ottla_runtime::rpc::ControllerReply;
 
 use super::RemoteLogManager;
 use super::delete::Reason;

@@ -39,7 +39,7 @@ use ottla_locks::{Mutex, RwLock};
 use ottla_metadata::ControllerCommand;
 use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex};
 use ottla_replication::{PartitionKey, Partitions, ReplicationJob};
-use ottla_rpc::{ControllerClient, ControllerReply, PeerClient, Sender};
+use ottla_runtime::rpc::{ControllerClient, ControllerReply, PeerClient, Sender};
 use ottla_runtime::wait::{Waiter, Wake};
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::Disk;

@@ -15,7 +15,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Monotonic, Now, ProducerEpoch, ProducerId};
 use ottla_protocol::records::{BatchBuilder, BatchHeader, BatchOptions, BuildError, sequence_plus};
 use ottla_replication::PartitionKey;
-use ottla_rpc::ControllerReply;
+use ottla_runtime::rpc::ControllerReply;
 
 use super::RequestId;
 use super::retry::Retry;

@@ -18,7 +18,7 @@ use ottla_protocol::messages::{
     ProduceResponse,
 };
 use ottla_protocol::{ErrorCode, Records};
-use ottla_rpc::{Channel, Route, Sender, TrafficClass};
+use ottla_runtime::rpc::{Channel, Route, Sender, TrafficClass};
 
 use super::RequestId;
 use super::consumer::Need;

@@ -9,7 +9,7 @@ use ottla_protocol::messages::CreateTopicsRequest;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_replication::PartitionKey;
-use ottla_rpc::ControllerReply;
+use ottla_runtime::rpc::ControllerReply;
 
 use super::driver::Message;
 use super::retry::{Problem, Retry};

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use ottla_coordinator::ShareKey;
 use ottla_replication::ReplicationJob;
 use ottla_replication::partition::{Directory, Partition};
-use ottla_rpc::Probe;
+use ottla_runtime::rpc::Probe;
 use ottla_runtime::wait::Promise;
 use ottla_tiered::RemoteJob;
 

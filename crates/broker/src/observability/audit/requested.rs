@@ -13,7 +13,7 @@ use ottla_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterUserScramCredentialsRequest, DeleteTopicsRequest,
     incremental_alter_configs_request as incremental,
 };
-use ottla_rpc::ControllerReply;
+use ottla_runtime::rpc::ControllerReply;
 use ottla_security::Acl;
 use ottla_security::acl::CLUSTER_NAME;
 

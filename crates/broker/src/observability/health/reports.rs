@@ -4,7 +4,7 @@ use ottla_metadata::ControllerResponse;
 use ottla_metadata::names::is_internal_topic;
 use ottla_protocol::ids::Now;
 use ottla_replication::partition::{Partition, PartitionError};
-use ottla_rpc::ControllerReply;
+use ottla_runtime::rpc::ControllerReply;
 
 use super::{HealthIssues, NodeCause, quoted};
 

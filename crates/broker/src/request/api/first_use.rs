@@ -12,7 +12,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, Monotonic};
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
 use ottla_protocol::messages::{MetadataRequest, MetadataResponse};
-use ottla_rpc::{Sender, TrafficClass};
+use ottla_runtime::rpc::{Sender, TrafficClass};
 use ottla_runtime::wait::Promise;
 
 use super::gather::Chain;

@@ -11,8 +11,8 @@ use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::messages::CreateTopicsRequest;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::{ErrorCode, Uuid};
-use ottla_rpc::ControllerReply;
 use ottla_runtime::MetadataCache;
+use ottla_runtime::rpc::ControllerReply;
 
 use super::denial::Denial;
 use super::{Source, WriteError};

@@ -11,8 +11,8 @@ use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use ottla_protocol::messages::{ProduceRequest, ProduceResponse};
 use ottla_protocol::{ErrorCode, Records};
 use ottla_replication::partition::{Partition, PartitionError};
-use ottla_rpc::{Channel, Route, Sender, TrafficClass};
 use ottla_runtime::Scheduler;
+use ottla_runtime::rpc::{Channel, Route, Sender, TrafficClass};
 use ottla_runtime::wait::{Waiter, Wake};
 
 use super::batch::{Batches, Parts};

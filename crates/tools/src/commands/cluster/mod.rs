@@ -8,7 +8,7 @@ mod replace_disk;
 mod uncordon;
 mod voters;
 
-use ottla_planner::Goal;
+use ottla_metadata::planner::Goal;
 
 use crate::failure::Outcome;
 use crate::shared::common::{Common, with_cluster};

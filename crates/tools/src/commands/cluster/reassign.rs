@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_planner::{Change, Goal, Layout};
+use ottla_metadata::planner::{Change, Goal, Layout};
 use serde_json::{Value, json};
 
 use crate::client::Cluster;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use ottla_planner::Goal;
+use ottla_metadata::planner::Goal;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! Splits a plan into batches.
 
-use ottla_planner::Change;
+use ottla_metadata::planner::Change;
 
 /// By default, a batch has at most this many partitions that copy more than `SMALL_BYTES`.
 const AT_A_TIME: usize = 5;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ottla_planner::{BrokerState, Change, Goal, Layout, Obstacle, Partition};
+use ottla_metadata::planner::{BrokerState, Change, Goal, Layout, Obstacle, Partition};
 
 use super::Options;
 use super::survey::{View, target, topics_of};
@@ -74,12 +74,16 @@ impl Job {
         let mut review = Review::default();
         let layout = &view.layout;
         let plan = match self.goal {
-            Goal::Balance => ottla_planner::plan(&review.with_stuck_frozen(layout), &self.goal),
-            Goal::ReplicationFactor { count, .. } if !self.may_decrease => ottla_planner::plan(
-                &self.with_larger_frozen(layout, count, &mut review),
-                &self.goal,
-            ),
-            _ => ottla_planner::plan(layout, &self.goal),
+            Goal::Balance => {
+                ottla_metadata::planner::plan(&review.with_stuck_frozen(layout), &self.goal)
+            }
+            Goal::ReplicationFactor { count, .. } if !self.may_decrease => {
+                ottla_metadata::planner::plan(
+                    &self.with_larger_frozen(layout, count, &mut review),
+                    &self.goal,
+                )
+            }
+            _ => ottla_metadata::planner::plan(layout, &self.goal),
         };
         for blocked in plan.blocked {
             if let Some(reason) = self.reason(blocked.obstacle, layout) {
@@ -404,7 +408,7 @@ pub(super) fn waits_for(
 
 #[cfg(test)]
 mod tests {
-    use ottla_planner::{Broker, Disk};
+    use ottla_metadata::planner::{Broker, Disk};
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use ottla_planner::{BrokerState, Layout};
+use ottla_metadata::planner::{BrokerState, Layout};
 
 use super::survey::Status;
 use crate::client::admin::partitions::ElectionType;

@@ -1,6 +1,6 @@
 //! Plans and runs the reassignments of `ottla cluster drain`, `ottla cluster balance` and `ottla topic replicas`.
 //!
-//! [`survey`] reads the cluster, [`job`] plans with `ottla_planner`, and [`executor`] applies the plan in
+//! [`survey`] reads the cluster, [`job`] plans with `ottla_metadata::planner`, and [`executor`] applies the plan in
 //! batches. A plan depends only on the cluster's state, so the next run resumes an interrupted one. [`journal`]
 //! records in the cluster what [`throttles`] changed, so that the next run can also restore that.
 
@@ -18,7 +18,7 @@ mod undo;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ottla_planner::Change;
+use ottla_metadata::planner::Change;
 use ottla_security::Operation;
 
 pub(crate) use self::batch::is_reorder;

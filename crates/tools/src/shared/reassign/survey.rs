@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_planner::{Broker, BrokerState, Disk, Goal, Layout, Partition};
+use ottla_metadata::planner::{Broker, BrokerState, Disk, Goal, Layout, Partition};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use ottla_protocol::messages::metadata_response::MetadataResponsePartition;

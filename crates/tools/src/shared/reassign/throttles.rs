@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_planner::Change;
+use ottla_metadata::planner::Change;
 
 use super::journal::{Journal, Mode};
 use super::undo::AddedEntries;

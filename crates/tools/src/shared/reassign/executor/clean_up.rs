@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_planner::Change;
+use ottla_metadata::planner::Change;
 
 use super::Run;
 use crate::failure::Outcome;

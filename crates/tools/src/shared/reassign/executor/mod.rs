@@ -6,7 +6,7 @@ mod watch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use ottla_planner::{BrokerState, Change, Goal};
+use ottla_metadata::planner::{BrokerState, Change, Goal};
 use ottla_protocol::messages::AlterPartitionReassignmentsRequest;
 
 use super::adaptive::AdaptiveThrottle;

@@ -6,8 +6,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::BrokerState;
-use crate::draft::{Draft, Item};
+use crate::planner::BrokerState;
+use crate::planner::draft::{Draft, Item};
 
 /// A chain of handovers is searched only between brokers that differ by more than 1/`CHAIN_DIVISOR` of the
 /// higher count, because each search can visit all partitions.

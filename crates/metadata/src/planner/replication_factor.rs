@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::draft::{Draft, Item};
-use crate::{BrokerState, Obstacle};
+use crate::planner::draft::{Draft, Item};
+use crate::planner::{BrokerState, Obstacle};
 
 pub(crate) fn plan(
     draft: &mut Draft<'_>,

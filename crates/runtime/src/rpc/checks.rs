@@ -11,8 +11,10 @@ use ottla_protocol::messages::{
     ApiVersionsRequest, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
 };
 
-use crate::client::encode;
-use crate::{BrokerLiveness, CallError, Channel, OnResponse, Route, TrafficClass, broker_address};
+use crate::rpc::client::encode;
+use crate::rpc::{
+    BrokerLiveness, CallError, Channel, OnResponse, Route, TrafficClass, broker_address,
+};
 
 const ROUTE: Route = Route { class: TrafficClass::Probe, channel: Channel(1) };
 

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::support::{apply, counts};
-use ottla_planner::{Broker, BrokerState, Disk, Goal, Layout, Obstacle, Partition, Plan, plan};
+use super::support::{apply, counts};
+use ottla_metadata::planner::{
+    Broker, BrokerState, Disk, Goal, Layout, Obstacle, Partition, Plan, plan,
+};
 
 /// Brokers 1 and up in `racks`, and partitions of topic `t` with their replicas and MiB.
 fn layout(racks: &[&str], partitions: &[(&[i32], u64)]) -> Layout {

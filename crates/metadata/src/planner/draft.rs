@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Blocked, BrokerState, Change, Layout, Obstacle, Partition, Plan};
+use crate::planner::{Blocked, BrokerState, Change, Layout, Obstacle, Partition, Plan};
 
 /// A partition of up to this size is small, and so is one below 1/`SMALL_DIVISOR` of the mean size.
 const SMALL_BYTES: u64 = 64 << 10;

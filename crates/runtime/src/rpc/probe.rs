@@ -15,8 +15,8 @@ use ottla_protocol::ids::{BrokerId, Monotonic};
 use ottla_protocol::messages::ApiVersionsRequest;
 use ottla_raft::Address;
 
-use crate::client::encode;
-use crate::{BrokerLiveness, CallError, OnResponse, TrafficClass};
+use crate::rpc::client::encode;
+use crate::rpc::{BrokerLiveness, CallError, OnResponse, TrafficClass};
 
 /// The timeout of one probe.
 const TIMEOUT: Duration = Duration::from_secs(1);

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::BrokerState;
-use crate::draft::Draft;
+use crate::planner::BrokerState;
+use crate::planner::draft::Draft;
 
 /// Successors may differ by 1/`TOLERANCE_DIVISOR` of the higher count, so that a new topic causes no changes.
 const TOLERANCE_DIVISOR: usize = 10;

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::wait::Promise;
+use crate::{MetadataCache, Runtime};
 use bytes::Bytes;
 use ottla_config::{BrokerConfig, keys};
 use ottla_locks::Mutex;
@@ -12,10 +14,8 @@ use ottla_metadata::{ControllerCommand, ControllerResponse};
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_raft::Address;
-use ottla_runtime::wait::Promise;
-use ottla_runtime::{MetadataCache, Runtime};
 
-use crate::{CallError, Channel, Route, TrafficClass, Transport};
+use crate::rpc::{CallError, Channel, Route, TrafficClass, Transport};
 
 /// How long a request to the controller is retried. This also limits the wait of a forwarded request.
 pub const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -157,7 +157,7 @@ impl ControllerChannel {
         let promise = Promise::new();
         let result = Arc::clone(&promise);
         let handler = move |response: Result<Bytes, ErrorCode>| {
-            let inner = response.and_then(crate::envelope::unwrap_response);
+            let inner = response.and_then(crate::rpc::envelope::unwrap_response);
             let is_final = inner != Err(ErrorCode::NotController);
             if is_final {
                 result.complete(inner);

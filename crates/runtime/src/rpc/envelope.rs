@@ -10,7 +10,7 @@ use ottla_protocol::frame::decode_response;
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::{DefaultPrincipalData, EnvelopeRequest};
 
-use crate::client::encode;
+use crate::rpc::client::encode;
 
 /// The version of Envelope and of its principal data that every node reads.
 const ENVELOPE_VERSION: i16 = 0;

@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::{MetadataCache, Scheduler};
 use ottla_locks::Mutex;
 use ottla_metadata::fast_failover::Observer;
 use ottla_metadata::{BrokerRegistration, Image};
 use ottla_protocol::ids::{BrokerId, Monotonic};
-use ottla_runtime::{MetadataCache, Scheduler};
 
-use crate::probe::Target;
-use crate::{CallError, Probe, Transport};
+use crate::rpc::probe::Target;
+use crate::rpc::{CallError, Probe, Transport};
 
 /// How long clients' requests wait for a new leader after this node's connection to the leader broke. After
 /// this time, responses name the old leader again.

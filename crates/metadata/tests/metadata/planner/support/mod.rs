@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_planner::{Change, Layout, Partition};
+use ottla_metadata::planner::{Change, Layout, Partition};
 
 /// Completes the reassignments: added replicas are in sync, and they occupy disk space.
 pub(crate) fn apply(layout: &mut Layout, changes: &[Change]) {

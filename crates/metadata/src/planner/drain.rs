@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use crate::Obstacle;
-use crate::draft::{Draft, Item};
+use crate::planner::Obstacle;
+use crate::planner::draft::{Draft, Item};
 
 pub(crate) fn plan(draft: &mut Draft<'_>, drained: &BTreeSet<i32>) {
     let others = draft.layout.brokers.keys().copied().filter(|id| !drained.contains(id));

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::MetadataCache;
 use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_protocol::codec::{ApiRequest, EncodeError};
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::BrokerId;
 use ottla_raft::Address;
-use ottla_runtime::MetadataCache;
 
-use crate::BrokerLiveness;
+use crate::rpc::BrokerLiveness;
 
 /// The kind of an inter-node request. Requests with the same class, [`Channel`] and address share a
 /// connection, so each waits for the responses before it. Other requests do not delay each other.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::support::{apply, counts};
-use ottla_planner::{Broker, BrokerState, Change, Disk, Goal, Layout, Partition, plan};
+use super::support::{apply, counts};
+use ottla_metadata::planner::{Broker, BrokerState, Change, Disk, Goal, Layout, Partition, plan};
 use ottla_testkit::Rng;
 
 const SEEDS: u64 = 1500;

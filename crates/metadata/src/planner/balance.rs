@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::BrokerState;
-use crate::draft::{Class, Draft, Item};
+use crate::planner::BrokerState;
+use crate::planner::draft::{Class, Draft, Item};
 
 /// Balancing starts when two brokers differ by more than 1/`START_DIVISOR` of the mean load, and continues down
 /// to 1/`STOP_DIVISOR`. The margin keeps a little growth from starting it again.

@@ -1,0 +1,6 @@
+//! Reassignment plans.
+
+mod support;
+
+mod examples;
+mod properties;
