@@ -2,12 +2,11 @@
 //! worker thread then loads without the partition lock. Kafka has no counterpart.
 
 use std::fmt;
-use std::io::{self, IoSlice};
+use std::io::{self};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::SystemTime;
 
-use crate::disk::DiskFile;
+use crate::disk::{DiskFile, read_only_methods};
 
 /// The minimum number of bytes to load after a page cache miss in a `.log` file. Consumers read
 /// sequentially, so they will soon need the following bytes too.
@@ -116,28 +115,5 @@ impl DiskFile for CachedFile {
         self.file.fetch(position, len)
     }
 
-    fn modified(&self) -> io::Result<Option<SystemTime>> {
-        self.file.modified()
-    }
-
-    fn set_modified(&self, _: SystemTime) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    /// `sendfile` would block on the disk.
-    fn raw_fd(&self) -> Option<i32> {
-        None
-    }
-
-    fn write_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    fn set_len(&self, _: u64) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
+    read_only_methods!();
 }

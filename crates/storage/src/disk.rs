@@ -147,3 +147,34 @@ pub trait DiskFile: Send + Sync + 'static {
         None
     }
 }
+
+/// Implements the methods of [`DiskFile`] that every read-only wrapper of `self.file` shares. Changes fail. There
+/// is no file descriptor, because `sendfile` would bypass the wrapper.
+macro_rules! read_only_methods {
+    () => {
+        fn modified(&self) -> std::io::Result<Option<std::time::SystemTime>> {
+            self.file.modified()
+        }
+
+        fn raw_fd(&self) -> Option<i32> {
+            None
+        }
+
+        fn set_modified(&self, _: std::time::SystemTime) -> std::io::Result<()> {
+            Err(std::io::ErrorKind::Unsupported.into())
+        }
+
+        fn write_at(&self, _: &[std::io::IoSlice<'_>], _: u64) -> std::io::Result<()> {
+            Err(std::io::ErrorKind::Unsupported.into())
+        }
+
+        fn set_len(&self, _: u64) -> std::io::Result<()> {
+            Err(std::io::ErrorKind::Unsupported.into())
+        }
+
+        fn sync(&self) -> std::io::Result<()> {
+            Err(std::io::ErrorKind::Unsupported.into())
+        }
+    };
+}
+pub(crate) use read_only_methods;

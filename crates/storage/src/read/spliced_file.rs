@@ -1,11 +1,10 @@
 //! Presents separate ranges of a segment file as one range.
 
-use std::io::{self, IoSlice};
+use std::io::{self};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::SystemTime;
 
-use crate::disk::DiskFile;
+use crate::disk::{DiskFile, read_only_methods};
 
 /// A read-only view in which the kept ranges follow each other, from the position of the first one. It exposes no
 /// file descriptor, because `sendfile` would send the omitted bytes too.
@@ -117,27 +116,5 @@ impl DiskFile for SplicedFile {
         self.file.fetch(position + first.shift, len.saturating_add(omitted))
     }
 
-    fn modified(&self) -> io::Result<Option<SystemTime>> {
-        self.file.modified()
-    }
-
-    fn set_modified(&self, _: SystemTime) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    fn raw_fd(&self) -> Option<i32> {
-        None
-    }
-
-    fn write_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    fn set_len(&self, _: u64) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
+    read_only_methods!();
 }

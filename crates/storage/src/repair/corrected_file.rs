@@ -3,16 +3,15 @@
 //! Clients cannot parse a batch that has no records but is flagged as compressed or as a control
 //! batch. Reads through this module return a valid header for such a batch. The file is unchanged.
 
-use std::io::{self, IoSlice};
+use std::io::{self};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use ottla_locks::Mutex;
 use ottla_protocol::records::{BATCH_HEADER_LEN, correct_empty_batch};
 
 use crate::cold::{CachedFile, Prefetch};
-use crate::disk::DiskFile;
+use crate::disk::{DiskFile, read_only_methods};
 use crate::scan::{SCAN_CHUNK, SEEK_CHUNK, Scanner, Step};
 
 /// A read-only wrapper of a segment file. Its reads correct the headers of empty batches that
@@ -115,27 +114,5 @@ impl DiskFile for CorrectedFile {
         self.file.fetch(position, len.saturating_add(SCAN_CHUNK as u64))
     }
 
-    fn modified(&self) -> io::Result<Option<SystemTime>> {
-        self.file.modified()
-    }
-
-    fn set_modified(&self, _: SystemTime) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    fn raw_fd(&self) -> Option<i32> {
-        None
-    }
-
-    fn write_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    fn set_len(&self, _: u64) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
+    read_only_methods!();
 }

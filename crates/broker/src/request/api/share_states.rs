@@ -77,241 +77,121 @@ fn immediate_response<R>(reply: Reply<R>) -> Option<R> {
     }
 }
 
-pub(super) struct InitializeShareGroupState;
+/// Declares a handler. `$operation` turns a partition of the request into its operation, and `$fields` fills the
+/// fields that a partition of the response has besides its index and its error.
+macro_rules! handler {
+    (
+        $name:ident, $versions:expr, $request:ident => $response:ident, $module:ident::$result:ident,
+        |$p:pat_param| $operation:expr, |$state:ident| { $($field:ident: $value:expr,)* }
+    ) => {
+        pub(super) struct $name;
 
-impl ApiHandler for InitializeShareGroupState {
-    type Request = InitializeShareGroupStateRequest;
-    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
-    const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
+        impl ApiHandler for $name {
+            type Request = $request;
+            const VERSIONS: std::ops::RangeInclusive<i16> = $versions;
+            const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
 
-    fn refused(
-        ctx: &Context<'_>,
-        request: &InitializeShareGroupStateRequest,
-        _error: ErrorCode,
-    ) -> Option<InitializeShareGroupStateResponse> {
-        immediate_response(Self::handle(ctx, request.clone()))
-    }
+            fn refused(ctx: &Context<'_>, request: &$request, _: ErrorCode) -> Option<$response> {
+                immediate_response(Self::handle(ctx, request.clone()))
+            }
 
-    fn handle(
-        ctx: &Context<'_>,
-        request: InitializeShareGroupStateRequest,
-    ) -> Reply<InitializeShareGroupStateResponse> {
-        use initialize_share_group_state_response::{InitializeStateResult, PartitionResult};
-        let requested = request.topics.into_iter().map(|topic| {
-            let ops = topic.partitions.into_iter().map(|p| {
-                let (state_epoch, start_offset) = (p.state_epoch, p.start_offset);
-                (p.partition, ShareStateOperation::Initialize { state_epoch, start_offset })
-            });
-            (topic.topic_id, ops.collect())
-        });
-        submit_all(ctx, &request.group_id, requested.collect(), |states| {
-            let results = states.into_iter().map(|(topic_id, partitions)| {
-                let partitions = partitions.iter().map(|(partition, state)| PartitionResult {
-                    partition: *partition,
-                    error_code: state.error.code(),
-                    error_message: error_message(state.error),
+            fn handle(ctx: &Context<'_>, request: $request) -> Reply<$response> {
+                let requested = request.topics.into_iter().map(|topic| {
+                    let operations = topic.partitions.iter().map(|requested| {
+                        let $p = requested;
+                        (requested.partition, $operation)
+                    });
+                    (topic.topic_id, operations.collect())
+                });
+                let result = |(partition, $state): (i32, ShareState)| $module::PartitionResult {
+                    partition,
+                    error_code: $state.error.code(),
+                    error_message: error_message($state.error),
+                    $($field: $value,)*
                     ..Default::default()
-                });
-                let partitions = partitions.collect();
-                InitializeStateResult { topic_id, partitions, ..Default::default() }
-            });
-            InitializeShareGroupStateResponse { results: results.collect(), ..Default::default() }
-        })
-    }
-}
-
-pub(super) struct ReadShareGroupState;
-
-impl ApiHandler for ReadShareGroupState {
-    type Request = ReadShareGroupStateRequest;
-    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
-    const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
-
-    fn refused(
-        ctx: &Context<'_>,
-        request: &ReadShareGroupStateRequest,
-        _error: ErrorCode,
-    ) -> Option<ReadShareGroupStateResponse> {
-        immediate_response(Self::handle(ctx, request.clone()))
-    }
-
-    fn handle(
-        ctx: &Context<'_>,
-        request: ReadShareGroupStateRequest,
-    ) -> Reply<ReadShareGroupStateResponse> {
-        use read_share_group_state_response as r;
-        let requested = request.topics.into_iter().map(|topic| {
-            let ops = topic.partitions.into_iter();
-            let ops = ops
-                .map(|p| (p.partition, ShareStateOperation::Read { leader_epoch: p.leader_epoch }));
-            (topic.topic_id, ops.collect())
-        });
-        submit_all(ctx, &request.group_id, requested.collect(), |states| {
-            let results = states.into_iter().map(|(topic_id, partitions)| {
-                let partitions = partitions.iter().map(|(partition, state)| r::PartitionResult {
-                    partition: *partition,
-                    error_code: state.error.code(),
-                    error_message: error_message(state.error),
-                    state_epoch: state.state_epoch,
-                    start_offset: state.start_offset,
-                    state_batches: state
-                        .batches
-                        .iter()
-                        .map(|batch| r::StateBatch {
-                            first_offset: batch.first,
-                            last_offset: batch.last,
-                            delivery_state: batch.state as i8,
-                            delivery_count: batch.count,
-                            ..Default::default()
-                        })
-                        .collect(),
-                    ..Default::default()
-                });
-                let partitions = partitions.collect();
-                r::ReadStateResult { topic_id, partitions, ..Default::default() }
-            });
-            ReadShareGroupStateResponse { results: results.collect(), ..Default::default() }
-        })
-    }
-}
-
-pub(super) struct WriteShareGroupState;
-
-impl ApiHandler for WriteShareGroupState {
-    type Request = WriteShareGroupStateRequest;
-    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
-    const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
-
-    fn refused(
-        ctx: &Context<'_>,
-        request: &WriteShareGroupStateRequest,
-        _error: ErrorCode,
-    ) -> Option<WriteShareGroupStateResponse> {
-        immediate_response(Self::handle(ctx, request.clone()))
-    }
-
-    fn handle(
-        ctx: &Context<'_>,
-        request: WriteShareGroupStateRequest,
-    ) -> Reply<WriteShareGroupStateResponse> {
-        use write_share_group_state_response::{PartitionResult, WriteStateResult};
-        let requested = request.topics.into_iter().map(|topic| {
-            let ops = topic.partitions.into_iter().map(|p| {
-                let batches = p.state_batches.into_iter().map(|batch| StateBatch {
-                    first: batch.first_offset,
-                    last: batch.last_offset,
-                    state: DeliveryState::from_number(batch.delivery_state),
-                    count: batch.delivery_count,
-                });
-                let operation = ShareStateOperation::Write {
-                    state_epoch: p.state_epoch,
-                    leader_epoch: p.leader_epoch,
-                    start_offset: p.start_offset,
-                    complete_count: p.delivery_complete_count,
-                    batches: batches.collect(),
                 };
-                (p.partition, operation)
-            });
-            (topic.topic_id, ops.collect())
-        });
-        submit_all(ctx, &request.group_id, requested.collect(), |states| {
-            let results = states.into_iter().map(|(topic_id, partitions)| {
-                let partitions = partitions.iter().map(|(partition, state)| PartitionResult {
-                    partition: *partition,
-                    error_code: state.error.code(),
-                    error_message: error_message(state.error),
-                    ..Default::default()
-                });
-                let partitions = partitions.collect();
-                WriteStateResult { topic_id, partitions, ..Default::default() }
-            });
-            WriteShareGroupStateResponse { results: results.collect(), ..Default::default() }
-        })
+                submit_all(ctx, &request.group_id, requested.collect(), move |states| {
+                    let results = states.into_iter().map(|(topic_id, partitions)| {
+                        let partitions = partitions.into_iter().map(result).collect();
+                        $module::$result { topic_id, partitions, ..Default::default() }
+                    });
+                    $response { results: results.collect(), ..Default::default() }
+                })
+            }
+        }
+    };
+}
+
+handler! {
+    InitializeShareGroupState, 0..=0,
+    InitializeShareGroupStateRequest => InitializeShareGroupStateResponse,
+    initialize_share_group_state_response::InitializeStateResult,
+    |p| ShareStateOperation::Initialize { state_epoch: p.state_epoch, start_offset: p.start_offset },
+    |state| {}
+}
+
+handler! {
+    ReadShareGroupState, 0..=0,
+    ReadShareGroupStateRequest => ReadShareGroupStateResponse,
+    read_share_group_state_response::ReadStateResult,
+    |p| ShareStateOperation::Read { leader_epoch: p.leader_epoch },
+    |state| {
+        state_epoch: state.state_epoch,
+        start_offset: state.start_offset,
+        state_batches: state.batches.iter().map(response_batch).collect(),
     }
 }
 
-pub(super) struct DeleteShareGroupState;
+handler! {
+    WriteShareGroupState, 0..=1,
+    WriteShareGroupStateRequest => WriteShareGroupStateResponse,
+    write_share_group_state_response::WriteStateResult,
+    |p| ShareStateOperation::Write {
+        state_epoch: p.state_epoch,
+        leader_epoch: p.leader_epoch,
+        start_offset: p.start_offset,
+        complete_count: p.delivery_complete_count,
+        batches: p.state_batches.iter().map(requested_batch).collect(),
+    },
+    |state| {}
+}
 
-impl ApiHandler for DeleteShareGroupState {
-    type Request = DeleteShareGroupStateRequest;
-    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=0;
-    const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
+handler! {
+    DeleteShareGroupState, 0..=0,
+    DeleteShareGroupStateRequest => DeleteShareGroupStateResponse,
+    delete_share_group_state_response::DeleteStateResult,
+    |_| ShareStateOperation::Delete,
+    |state| {}
+}
 
-    fn refused(
-        ctx: &Context<'_>,
-        request: &DeleteShareGroupStateRequest,
-        _error: ErrorCode,
-    ) -> Option<DeleteShareGroupStateResponse> {
-        immediate_response(Self::handle(ctx, request.clone()))
-    }
-
-    fn handle(
-        ctx: &Context<'_>,
-        request: DeleteShareGroupStateRequest,
-    ) -> Reply<DeleteShareGroupStateResponse> {
-        use delete_share_group_state_response::{DeleteStateResult, PartitionResult};
-        let requested = request.topics.into_iter().map(|topic| {
-            let ops =
-                topic.partitions.into_iter().map(|p| (p.partition, ShareStateOperation::Delete));
-            (topic.topic_id, ops.collect())
-        });
-        submit_all(ctx, &request.group_id, requested.collect(), |states| {
-            let results = states.into_iter().map(|(topic_id, partitions)| {
-                let partitions = partitions.iter().map(|(partition, state)| PartitionResult {
-                    partition: *partition,
-                    error_code: state.error.code(),
-                    error_message: error_message(state.error),
-                    ..Default::default()
-                });
-                let partitions = partitions.collect();
-                DeleteStateResult { topic_id, partitions, ..Default::default() }
-            });
-            DeleteShareGroupStateResponse { results: results.collect(), ..Default::default() }
-        })
+handler! {
+    ReadShareGroupStateSummary, 0..=1,
+    ReadShareGroupStateSummaryRequest => ReadShareGroupStateSummaryResponse,
+    read_share_group_state_summary_response::ReadStateSummaryResult,
+    |_| ShareStateOperation::ReadSummary,
+    |state| {
+        state_epoch: state.state_epoch,
+        leader_epoch: state.leader_epoch,
+        start_offset: state.start_offset,
+        delivery_complete_count: state.complete_count,
     }
 }
 
-pub(super) struct ReadShareGroupStateSummary;
-
-impl ApiHandler for ReadShareGroupStateSummary {
-    type Request = ReadShareGroupStateSummaryRequest;
-    const VERSIONS: std::ops::RangeInclusive<i16> = 0..=1;
-    const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
-
-    fn refused(
-        ctx: &Context<'_>,
-        request: &ReadShareGroupStateSummaryRequest,
-        _error: ErrorCode,
-    ) -> Option<ReadShareGroupStateSummaryResponse> {
-        immediate_response(Self::handle(ctx, request.clone()))
+fn requested_batch(batch: &write_share_group_state_request::StateBatch) -> StateBatch {
+    StateBatch {
+        first: batch.first_offset,
+        last: batch.last_offset,
+        state: DeliveryState::from_number(batch.delivery_state),
+        count: batch.delivery_count,
     }
+}
 
-    fn handle(
-        ctx: &Context<'_>,
-        request: ReadShareGroupStateSummaryRequest,
-    ) -> Reply<ReadShareGroupStateSummaryResponse> {
-        use read_share_group_state_summary_response::{PartitionResult, ReadStateSummaryResult};
-        let requested = request.topics.into_iter().map(|topic| {
-            let ops = topic.partitions.into_iter();
-            let ops = ops.map(|p| (p.partition, ShareStateOperation::ReadSummary));
-            (topic.topic_id, ops.collect())
-        });
-        submit_all(ctx, &request.group_id, requested.collect(), |states| {
-            let results = states.into_iter().map(|(topic_id, partitions)| {
-                let partitions = partitions.iter().map(|(partition, state)| PartitionResult {
-                    partition: *partition,
-                    error_code: state.error.code(),
-                    error_message: error_message(state.error),
-                    state_epoch: state.state_epoch,
-                    leader_epoch: state.leader_epoch,
-                    start_offset: state.start_offset,
-                    delivery_complete_count: state.complete_count,
-                    ..Default::default()
-                });
-                let partitions = partitions.collect();
-                ReadStateSummaryResult { topic_id, partitions, ..Default::default() }
-            });
-            ReadShareGroupStateSummaryResponse { results: results.collect(), ..Default::default() }
-        })
+fn response_batch(batch: &StateBatch) -> read_share_group_state_response::StateBatch {
+    read_share_group_state_response::StateBatch {
+        first_offset: batch.first,
+        last_offset: batch.last,
+        delivery_state: batch.state as i8,
+        delivery_count: batch.count,
+        ..Default::default()
     }
 }
