@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::support::nodes::Nodes;
 use crate::support::ports::free_ports;
-use crate::support::trio::Trio;
 use crate::support::{
     Done, OTTLA, call, fails, fresh, json, node, ok, ok_with, run, scratch, start, start_on, txn,
     until,
@@ -139,7 +139,7 @@ fn a_tiered_topic_shows_its_tiers_and_no_backup_hides_its_remote_records() {
 fn a_mirror_topic_is_restored_as_an_ordinary_topic_and_prevents_a_move_to_kafka() {
     use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
     use ottla_protocol::mirror::{MirrorCondition, MirrorState, SOURCE_KEY, STATE_KEY};
-    let standby = Trio::start("standby", "");
+    let standby = Nodes::trio("standby", "");
     let (at, backup) = (&standby.address(1), scratch("standby-backup").join("topics"));
     let configs = [(STATE_KEY, "active"), (SOURCE_KEY, "c/t")].map(|(name, value)| {
         CreatableTopicConfig { name: name.into(), value: Some(value.into()), ..<_>::default() }
@@ -597,7 +597,7 @@ fn records_come_back_exactly_and_rejected_settings_are_named() {
 }
 
 /// ACLs hide topics and groups from listings, which a backup must notice.
-fn check_hidden_items(trio: &Trio, home: &Path) {
+fn check_hidden_items(trio: &Nodes, home: &Path) {
     let back_up = |flags: &str| {
         trio.ask(&format!("topic backup --all --to {} {flags}", home.join(fresh("b")).display()))
     };
@@ -636,7 +636,7 @@ fn check_hidden_items(trio: &Trio, home: &Path) {
 }
 
 /// Node 3 is stopped. It has two log directories, the first with the metadata log.
-fn check_log_directories(trio: &Trio, home: &Path) {
+fn check_log_directories(trio: &Nodes, home: &Path) {
     let (config, to) = (trio.config(3), home.join("storage"));
     let first = config.with_file_name("3").join("a");
     let back_up = format!("storage backup --to {} --config {}", to.display(), config.display());
@@ -674,7 +674,7 @@ fn what_acls_a_dead_broker_or_a_lost_disk_hide_is_named() {
                     listener.name.controller.plain.sasl.jaas.config=\
                     org.apache.kafka.common.security.plain.PlainLoginModule required \
                     username=\"node\" password=\"test\" user_node=\"test\";\n";
-    let (mut trio, home) = (Trio::start("hidden", settings), scratch("hidden-backups"));
+    let (mut trio, home) = (Nodes::trio("hidden", settings), scratch("hidden-backups"));
     // A fenced broker counts towards a replication factor, but would get no partition of `spread`.
     trio.ok("cluster health --wait=2m");
     trio.ok("topic create probe -r 3");

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use crate::support::trio::{IDS, Trio};
+use crate::support::nodes::{IDS, Nodes};
 use crate::support::until;
 use bytes::Bytes;
 use ottla_protocol::ErrorCode;
@@ -14,14 +14,14 @@ use serde_json::{Value, json};
 
 const SETTINGS: &str = "default.replication.factor=3\nmin.insync.replicas=2\n";
 
-fn health(nodes: &Trio, options: &str) -> (i32, Value) {
+fn health(nodes: &Nodes, options: &str) -> (i32, Value) {
     let done = nodes.ask(&format!("cluster health -o json {options}"));
     (done.code, serde_json::from_str(&done.out).unwrap())
 }
 
 #[test]
 fn health_tells_what_a_dead_node_leaves_behind_and_waits_for_its_return() {
-    let mut nodes = Trio::start("health", SETTINGS);
+    let mut nodes = Nodes::trio("health", SETTINGS);
     nodes.ok("cluster health --wait=2m");
     nodes.ok("topic create orders -p 4");
     nodes.ok("topic create alone -r 1");
@@ -68,7 +68,7 @@ fn health_tells_what_a_dead_node_leaves_behind_and_waits_for_its_return() {
 }
 
 /// The topic as `ottla topic describe` has it.
-fn described(nodes: &Trio, topic: &str) -> Value {
+fn described(nodes: &Nodes, topic: &str) -> Value {
     let all: Value =
         serde_json::from_str(&nodes.ok(&format!("topic describe {topic} -o json"))).unwrap();
     all[0].clone()
@@ -83,7 +83,7 @@ fn topics_of_a_node_that_was_alone_get_more_replicas() {
     let settings = "offsets.topic.replication.factor=1\noffsets.topic.num.partitions=5\n\
                     transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
                     transaction.state.log.num.partitions=5\n";
-    let nodes = Trio::start("replicas", settings);
+    let nodes = Nodes::trio("replicas", settings);
     nodes.ok("cluster health --wait=2m");
     assert!(nodes.ok("topic replicas 3 --internal").starts_with("No internal topics exist"));
     nodes.ok("topic create orders -p 6 -r 1");
@@ -135,7 +135,7 @@ fn topics_of_a_node_that_was_alone_get_more_replicas() {
 fn metrics_tell_of_a_node_that_is_gone_and_comes_back() {
     const REPLICAS: &str = "kafka_server_replicamanager";
     const CONTROLLER: &str = "kafka_controller_kafkacontroller";
-    let mut nodes = Trio::start("metrics", SETTINGS);
+    let mut nodes = Nodes::trio("metrics", SETTINGS);
     nodes.ok("cluster health --wait=2m");
     nodes.ok("topic create orders -p 6");
     nodes.ok("cluster health --wait=1m");
@@ -186,7 +186,7 @@ fn metrics_tell_of_a_node_that_is_gone_and_comes_back() {
 fn others_lead_what_was_in_a_directory_that_failed() {
     // Leaders look every three seconds who is in sync.
     let settings = format!("{SETTINGS}replica.lag.time.max.ms=6000\n");
-    let nodes = Trio::start("directory", &settings);
+    let nodes = Nodes::trio("directory", &settings);
     nodes.ok("cluster health --wait=2m");
     nodes.ok("topic create orders -p 8");
     nodes.ok("cluster health --wait=1m");
@@ -215,7 +215,7 @@ fn others_lead_what_was_in_a_directory_that_failed() {
 
 #[test]
 fn a_node_is_drained_while_another_dies_and_then_forgotten() {
-    let mut nodes = Trio::start("drain", "default.replication.factor=1\n");
+    let mut nodes = Nodes::trio("drain", "default.replication.factor=1\n");
     nodes.ok("cluster health --wait=2m");
     nodes.ok("topic create orders -p 12 -r 2");
     nodes.ok("topic produce orders a b c");
@@ -253,7 +253,7 @@ fn a_node_is_drained_while_another_dies_and_then_forgotten() {
 
 #[test]
 fn an_unclean_election_tells_which_offsets_are_lost() {
-    let mut nodes = Trio::start("unclean", "unclean.leader.election.enable=true\n");
+    let mut nodes = Nodes::trio("unclean", "unclean.leader.election.enable=true\n");
     nodes.ok("cluster health --wait=2m");
     nodes.ok("topic create orders -p 1 -r 2");
     nodes.ok("topic produce orders a b");
@@ -265,7 +265,7 @@ fn an_unclean_election_tells_which_offsets_are_lost() {
     nodes.kill(follower);
     nodes.ok("topic produce orders c d e");
     // Commands fail until it is known that a node is gone.
-    let now = |nodes: &Trio, name: &str| -> Value {
+    let now = |nodes: &Nodes, name: &str| -> Value {
         let done = nodes.ask("topic describe orders -o json");
         let all: Value = serde_json::from_str(&done.out).unwrap_or_default();
         all[0]["partitions"][0][name].clone()
@@ -313,9 +313,9 @@ fn answer_of<R: ApiRequest>(controller: &str, version: i16, request: &R) -> R::R
 
 #[test]
 fn a_controller_that_is_not_active_says_so_on_the_envelope() {
-    let nodes = Trio::start("envelope", "");
+    let nodes = Nodes::trio("envelope", "");
     nodes.ok("cluster health --wait=2m");
-    let mut codes = crate::support::trio::IDS.map(|id| forwarded_to(&nodes.controller(id)));
+    let mut codes = crate::support::nodes::IDS.map(|id| forwarded_to(&nodes.controller(id)));
     codes.sort_unstable();
     let not_active = ErrorCode::NotController.code();
     assert_eq!(codes, [0, not_active, not_active]);
@@ -323,7 +323,7 @@ fn a_controller_that_is_not_active_says_so_on_the_envelope() {
 
 #[test]
 fn each_broker_changes_its_loggers_and_checks_settings_against_its_own_files() {
-    let nodes = Trio::start("own-settings", "");
+    let nodes = Nodes::trio("own-settings", "");
     nodes.ok("cluster health --wait");
     for id in IDS {
         nodes.ok(&format!("config set broker-logger {id} root=DEBUG"));
@@ -341,10 +341,10 @@ fn each_broker_changes_its_loggers_and_checks_settings_against_its_own_files() {
 
 #[test]
 fn every_controller_names_the_active_one() {
-    let nodes = Trio::start("controllers", "");
+    let nodes = Nodes::trio("controllers", "");
     nodes.ok("cluster health --wait=2m");
     let request = m::DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
-    let named = crate::support::trio::IDS
+    let named = crate::support::nodes::IDS
         .map(|id| answer_of(&nodes.controller(id), 2, &request).controller_id);
     let active = named[0];
     assert_eq!(named, [active; 3]);
@@ -354,7 +354,7 @@ fn every_controller_names_the_active_one() {
 
 #[test]
 fn what_brokers_replicate_is_not_counted_as_read_by_clients() {
-    let nodes = Trio::start("traffic", SETTINGS);
+    let nodes = Nodes::trio("traffic", SETTINGS);
     nodes.ok("cluster health --wait=2m");
     nodes.ok("topic create orders -p 1");
     nodes.ok("topic produce orders a b c");
@@ -372,7 +372,7 @@ fn followers_come_to_a_new_leader_though_they_wait_for_its_other_partitions() {
     // A fetch that waits for nothing but records comes back after 30 s, when the clients have given up.
     let long = "replica.fetch.wait.max.ms=120000\nreplica.lag.time.max.ms=300000\n\
                 replica.socket.timeout.ms=300000\n";
-    let mut nodes = Trio::start("followers", &(SETTINGS.to_owned() + long));
+    let mut nodes = Nodes::trio("followers", &(SETTINGS.to_owned() + long));
     nodes.ok("cluster health --wait=2m");
     nodes.ok("topic create idle -p 6");
     nodes.ok("topic create orders -p 6");
@@ -391,7 +391,7 @@ fn replication_continues_while_partitions_move_between_fetchers() {
     // A move that waited for a parked fetch would outlast the producer's timeout.
     let settings = "replica.fetch.wait.max.ms=120000\nreplica.lag.time.max.ms=300000\n\
                     replica.socket.timeout.ms=300000\nnum.replica.fetchers=3\n";
-    let nodes = Trio::start("fetchers", &(SETTINGS.to_owned() + settings));
+    let nodes = Nodes::trio("fetchers", &(SETTINGS.to_owned() + settings));
     nodes.ok("cluster health --wait=2m");
     nodes.ok("topic create orders -p 9");
     let alter = format!("kafka-configs --bootstrap-server {} --alter", nodes.address(1));
@@ -409,11 +409,11 @@ fn replication_continues_while_partitions_move_between_fetchers() {
 
 #[test]
 fn every_replica_tells_which_producers_it_knows() {
-    let nodes = Trio::start("producers", SETTINGS);
+    let nodes = Nodes::trio("producers", SETTINGS);
     nodes.ok("cluster health --wait=2m");
     nodes.ok("topic create orders -p 1");
     nodes.ok("topic produce orders a b c");
-    for id in crate::support::trio::IDS {
+    for id in crate::support::nodes::IDS {
         let address = nodes.address(id);
         let command = format!(
             "kafka-transactions --bootstrap-server {address} describe-producers --topic orders \
@@ -425,7 +425,7 @@ fn every_replica_tells_which_producers_it_knows() {
 
 #[test]
 fn kafkas_tools_may_ask_any_controller() {
-    let nodes = Trio::start("controllers", "");
+    let nodes = Nodes::trio("controllers", "");
     nodes.ok("cluster health --wait=2m");
     for id in IDS {
         let tool = |name: &str, words: &str| {
@@ -451,7 +451,7 @@ fn kafkas_tools_may_ask_any_controller() {
 
 #[test]
 fn a_node_that_comes_back_at_another_address_is_found() {
-    let mut nodes = Trio::start("moved", "default.replication.factor=3\nmin.insync.replicas=2\n");
+    let mut nodes = Nodes::trio("moved", "default.replication.factor=3\nmin.insync.replicas=2\n");
     nodes.ok("cluster health --wait=2m");
     nodes.ok("topic create orders -p 3 -r 3");
     nodes.kill(3);
@@ -466,7 +466,7 @@ fn a_node_that_comes_back_at_another_address_is_found() {
 
 #[test]
 fn one_controller_that_is_left_goes_on_with_new_ones() {
-    let mut nodes = Trio::start("left", "controller.quorum.auto.join.enable=true\n");
+    let mut nodes = Nodes::trio("left", "controller.quorum.auto.join.enable=true\n");
     nodes.ok("cluster health --wait=2m");
     nodes.ok("topic create orders -p 1 -r 3");
     nodes.ok("topic produce orders one two three");
@@ -506,10 +506,10 @@ fn one_controller_that_is_left_goes_on_with_new_ones() {
 
 #[test]
 fn the_controller_logs_fencing_elections_and_isr_changes_with_their_reasons() {
-    let mut nodes = Trio::start("decisions", SETTINGS);
+    let mut nodes = Nodes::trio("decisions", SETTINGS);
     nodes.ok("cluster health --wait=2m");
     nodes.ok("topic create orders -p 6");
-    let logged = |nodes: &Trio, parts: [&str; 2]| {
+    let logged = |nodes: &Nodes, parts: [&str; 2]| {
         until(&parts.join(" ... "), || {
             let log = IDS.map(|id| nodes.said(id)).concat();
             log.lines().any(|line| parts.iter().all(|part| line.contains(part)))
@@ -526,7 +526,7 @@ fn the_controller_logs_fencing_elections_and_isr_changes_with_their_reasons() {
 #[cfg(target_os = "linux")]
 #[test]
 fn coordinators_load_on_threads_of_their_own() {
-    let mut nodes = Trio::start("loads", "offsets.topic.num.partitions=1\n");
+    let mut nodes = Nodes::trio("loads", "offsets.topic.num.partitions=1\n");
     nodes.ok("cluster health --wait=2m");
     nodes.ok("topic create orders");
     nodes.ok("topic produce orders a");

@@ -7,7 +7,6 @@ mod limits;
 mod offboarding;
 mod validation;
 
-use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
@@ -90,13 +89,7 @@ impl Node {
 
     /// The whole response. `headers` come first, so that their `Host` counts.
     fn send(&self, line: &str, headers: &str, body: &str) -> String {
-        let mut stream = TcpStream::connect(&self.admin).unwrap();
-        let more =
-            format!("Host: {}\r\nConnection: close\r\nContent-Length: {}", self.admin, body.len());
-        stream.write_all(format!("{line}\r\n{headers}{more}\r\n\r\n{body}").as_bytes()).unwrap();
-        let mut response = String::new();
-        stream.read_to_string(&mut response).unwrap();
-        response
+        crate::support::http(&self.admin, line, headers, body)
     }
 
     fn get(&self, path: &str, headers: &str) -> String {

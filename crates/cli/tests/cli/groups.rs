@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use crate::support::trio::{IDS, Trio};
+use crate::support::nodes::{IDS, Nodes};
 use crate::support::{call, fails, fresh, node, ok, ottla, until};
 use ottla_protocol::messages::ConsumerGroupHeartbeatRequest;
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ fn parse(text: &str) -> Value {
 #[test]
 fn lag_behind_a_dead_node_is_named_and_fails_the_command() {
     let settings = "offsets.topic.replication.factor=1\noffsets.topic.num.partitions=3\n";
-    let mut nodes = Trio::start("unknown-lag", settings);
+    let mut nodes = Nodes::trio("unknown-lag", settings);
     nodes.ok("cluster health --wait=2m");
     nodes.ok("topic create orders -p 3 -r 1");
     for partition in 0..3 {
@@ -67,7 +67,7 @@ fn lag_behind_a_dead_node_is_named_and_fails_the_command() {
 fn a_share_consumer_outlives_its_bootstrap_broker_coordinator_and_a_leader() {
     let settings = "default.replication.factor=3\noffsets.topic.num.partitions=3\n\
         share.coordinator.state.topic.num.partitions=3\n";
-    let mut nodes = Trio::start("share-consumer", settings);
+    let mut nodes = Nodes::trio("share-consumer", settings);
     nodes.ok("cluster health --wait=2m");
     nodes.ok("topic create jobs -p 3");
     nodes.ok("config set group workers share.auto.offset.reset=earliest");

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use crate::support::trio::{IDS, Trio};
+use crate::support::nodes::{IDS, Nodes};
 use crate::support::{call_at, until};
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::messages as m;
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 const SETTINGS: &str = "broker.session.timeout.ms=3000\nbroker.heartbeat.interval.ms=500\n";
 
 /// The samples of a family on these nodes.
-fn samples(nodes: &Trio, ids: &[usize], family: &str) -> Vec<f64> {
+fn samples(nodes: &Nodes, ids: &[usize], family: &str) -> Vec<f64> {
     let pages: String = ids.iter().map(|id| nodes.get(*id, "/metrics")).collect();
     let lines = pages.lines().filter_map(|line| line.strip_prefix(family));
     let lines = lines.filter(|rest| rest.starts_with(['{', ' ']) && !rest.contains("topic=\"__"));
@@ -22,7 +22,7 @@ fn samples(nodes: &Trio, ids: &[usize], family: &str) -> Vec<f64> {
     values
 }
 
-fn api(nodes: &Trio, id: usize, path: &str) -> Value {
+fn api(nodes: &Nodes, id: usize, path: &str) -> Value {
     let response = nodes.get(id, &format!("/api/v1/{path}"));
     serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
 }
@@ -33,7 +33,7 @@ fn lags(rows: &Value) -> Value {
 }
 
 /// Starts the share group `workers` at offset 1 of every partition. Returns whether that succeeded.
-fn start_share_group(nodes: &Trio) -> bool {
+fn start_share_group(nodes: &Nodes) -> bool {
     use m::alter_share_group_offsets_request as alter;
     let partition = |partition_index| alter::AlterShareGroupOffsetsRequestPartition {
         partition_index,
@@ -63,8 +63,8 @@ fn start_share_group(nodes: &Trio) -> bool {
 }
 
 /// Node 1 coordinates the groups, node 2 has the share state, and each node has three records of `orders`.
-fn start() -> Trio {
-    let nodes = Trio::start("lag", SETTINGS);
+fn start() -> Nodes {
+    let nodes = Nodes::trio("lag", SETTINGS);
     nodes.ok("cluster health --wait=2m");
     for (topic, replicas) in
         [("__consumer_offsets", "1"), ("__share_group_state", "2"), ("orders", "1,2,3")]
@@ -105,7 +105,7 @@ fn lag_is_complete_or_marked_as_unknown() {
     for family in ["raftmetrics_log_end_offset", "raftchannelmetrics_request_total"] {
         assert!(samples(&nodes, &IDS, &format!("kafka_server_{family}"))[2] > 0.0, "{family}");
     }
-    let shows = |nodes: &Trio, want: Value| {
+    let shows = |nodes: &Nodes, want: Value| {
         for (path, rows) in
             [("groups", "rows"), ("overview", "behind"), ("topics/orders", "readers")]
         {
@@ -150,7 +150,7 @@ fn assigned_partitions_without_a_commit_have_their_own_series() {
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
-    let shows = |nodes: &Trio, series: &[f64], row: Value| {
+    let shows = |nodes: &Nodes, series: &[f64], row: Value| {
         until("the uncommitted lag", || {
             // Joining again keeps the member's session alive.
             call_at(&nodes.address(1), 1, &join);

@@ -1,7 +1,6 @@
 //! Drain, balance, replication factor changes and node replacement on clusters with racks and failures.
 
-use crate::support::racks::Racks;
-use crate::support::trio::Trio;
+use crate::support::nodes::Nodes;
 use crate::support::{run_command, until};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -14,7 +13,7 @@ fn assert_has(text: &str, want: &str) {
 }
 
 /// A field of each partition of a topic.
-fn field<T>(nodes: &Racks, topic: &str, name: &str, parse: fn(&Value) -> T) -> Vec<T> {
+fn field<T>(nodes: &Nodes, topic: &str, name: &str, parse: fn(&Value) -> T) -> Vec<T> {
     let described = nodes.json(&format!("topic describe {topic}"));
     let parts = described[0]["partitions"].as_array().into_iter().flatten();
     parts.map(|part| parse(&part[name])).collect()
@@ -24,11 +23,11 @@ fn ids(list: &Value) -> Vec<u64> {
     list.as_array().unwrap().iter().map(|id| id.as_u64().unwrap()).collect()
 }
 
-fn replicas(nodes: &Racks, topic: &str) -> Vec<Vec<u64>> {
+fn replicas(nodes: &Nodes, topic: &str) -> Vec<Vec<u64>> {
     field(nodes, topic, "replicas", ids)
 }
 
-fn create(nodes: &Racks, topic: &str, assignment: &str) {
+fn create(nodes: &Nodes, topic: &str, assignment: &str) {
     nodes.ok(&format!(
         "kafka-topics --create --topic {topic} --replica-assignment {assignment} --config \
          min.insync.replicas=2"
@@ -36,24 +35,24 @@ fn create(nodes: &Racks, topic: &str, assignment: &str) {
 }
 
 /// Writes 30 batches of 20 kB to partition 0, so that a throttled copy needs many fetches.
-fn fill(nodes: &Racks, topic: &str) {
+fn fill(nodes: &Nodes, topic: &str) {
     for _ in 0..30 {
         let command = nodes.command(&format!("topic produce {topic} -p 0"));
         assert_eq!(run_command(command, &[b'x'; 20_000]).code, 0);
     }
 }
 
-fn await_fenced(nodes: &Racks, id: usize) {
+fn await_fenced(nodes: &Nodes, id: usize) {
     let want = format!("broker {id} is down");
     until(&want, || nodes.ask("cluster health").out.contains(&want));
 }
 
-fn ongoing(nodes: &Racks) -> String {
+fn ongoing(nodes: &Nodes) -> String {
     nodes.ok("kafka-reassign-partitions --list")
 }
 
 /// The throttle settings of the topic `orders`, the cluster and some brokers, including saved state.
-fn throttles(nodes: &Racks, brokers: &[&str]) -> Vec<String> {
+fn throttles(nodes: &Nodes, brokers: &[&str]) -> Vec<String> {
     let resources = brokers.iter().map(|id| format!("broker {id}"));
     let mut found = Vec::new();
     for resource in resources.chain(["broker default".into(), "topic orders".into()]) {
@@ -70,17 +69,17 @@ fn throttles(nodes: &Racks, brokers: &[&str]) -> Vec<String> {
 #[test]
 fn balance_and_drain_keep_racks_and_work_with_a_dead_broker() {
     let layout = [(BOTH, "a"), ("broker", "b"), ("broker", "c"), ("broker", "a"), ("broker", "c")];
-    let mut nodes = Racks::start("racks", &layout);
+    let mut nodes = Nodes::in_racks("racks", &layout);
     create(&nodes, "orders", &["1:2:3"; 10].join(","));
     nodes.ok("topic produce orders a b c");
-    let spans_all_racks = |nodes: &Racks| {
+    let spans_all_racks = |nodes: &Nodes| {
         replicas(nodes, "orders").iter().all(|ids| {
             let mut racks: Vec<_> = ids.iter().map(|id| layout[*id as usize - 1].1).collect();
             racks.sort_unstable();
             racks == ["a", "b", "c"]
         })
     };
-    let count = |nodes: &Racks, id| {
+    let count = |nodes: &Nodes, id| {
         replicas(nodes, "orders").concat().iter().filter(|one| **one == id).count()
     };
     nodes.exits(4, "cluster drain 33 --execute");
@@ -142,7 +141,7 @@ fn balance_and_drain_keep_racks_and_work_with_a_dead_broker() {
     assert!(!nodes.ok("config list broker 5").contains("cordoned"));
 }
 
-fn an_inherited_min_isr_is_checked_too(nodes: &Racks) {
+fn an_inherited_min_isr_is_checked_too(nodes: &Nodes) {
     let set_default = |value: &str| {
         nodes.ok(&format!("config set broker default min.insync.replicas={value}"));
         let get = "config get broker 1 min.insync.replicas";
@@ -155,7 +154,7 @@ fn an_inherited_min_isr_is_checked_too(nodes: &Racks) {
     set_default("1");
 }
 
-fn kafkas_tool_moves_a_replica_off_the_dead_broker(nodes: &Racks) {
+fn kafkas_tool_moves_a_replica_off_the_dead_broker(nodes: &Nodes) {
     let plan = nodes.path("plan.json");
     let moved = r#"{"version":1,"partitions":[{"topic":"pair","partition":0,"replicas":[2,3]}]}"#;
     std::fs::write(&plan, moved).unwrap();
@@ -167,7 +166,7 @@ fn kafkas_tool_moves_a_replica_off_the_dead_broker(nodes: &Racks) {
 #[test]
 fn throttles_are_restored_however_a_drain_ends() {
     const SLOW: &str = "cluster drain 3 --execute --rate 1000";
-    let mut nodes = Racks::start(
+    let mut nodes = Nodes::in_racks(
         "throttles",
         &[(BOTH, "a"), ("broker", "a"), ("broker", "a"), ("broker", "a"), ("broker", "a")],
     );
@@ -182,8 +181,8 @@ fn throttles_are_restored_however_a_drain_ends() {
     let before = throttles(&nodes, &all);
     assert_has(&before.concat(), "leader.replication.throttled.rate=\"70000000\"");
     let await_restored =
-        |nodes: &Racks| until("the throttles", || throttles(nodes, &all) == before);
-    let start = |nodes: &Racks, line: &str| {
+        |nodes: &Nodes| until("the throttles", || throttles(nodes, &all) == before);
+    let start = |nodes: &Nodes, line: &str| {
         let running = nodes.spawn(line);
         until("the move", || ongoing(nodes).contains("adding: 2"));
         running
@@ -230,7 +229,7 @@ fn a_user_without_access_to_topic_configs_plans_and_adds_replicas() {
                     listener.name.controller.plain.sasl.jaas.config=\
                     org.apache.kafka.common.security.plain.PlainLoginModule required \
                     username=\"node\" password=\"pw\" user_node=\"pw\";\n";
-    let nodes = Trio::start("reassign-acls", settings);
+    let nodes = Nodes::trio("reassign-acls", settings);
     nodes.ok("cluster health --wait=2m");
     for (topic, operations) in [("shown", "describe,describe-configs"), ("hidden", "describe")] {
         nodes.ok(&format!("topic create {topic} -p 1 -r 1"));
@@ -265,14 +264,14 @@ fn a_user_without_access_to_topic_configs_plans_and_adds_replicas() {
 
 #[test]
 fn the_disk_of_the_last_replica_in_sync_is_not_replaced_silently() {
-    let mut nodes = Racks::start("last-isr", &[(BOTH, "a"), ("broker", "a"), ("broker", "a")]);
+    let mut nodes = Nodes::in_racks("last-isr", &[(BOTH, "a"), ("broker", "a"), ("broker", "a")]);
     nodes.ok("kafka-topics --create --topic orders --replica-assignment 3:2");
     nodes.kill(2);
     await_fenced(&nodes, 2);
     nodes.ok("topic produce orders a");
     nodes.kill(3);
     std::fs::remove_dir_all(nodes.path("3")).unwrap();
-    let line = format!("cluster replace-disk --config {} --start false", nodes.config(3));
+    let line = format!("cluster replace-disk --config {} --start false", nodes.config(3).display());
     assert_has(&nodes.exits(1, &line), "no in-sync replica of orders-0 is running");
     assert!(!nodes.path("3").exists());
     assert_has(&nodes.exits(1, &format!("{line} --allow-data-loss")), "Formatted");
@@ -281,11 +280,12 @@ fn the_disk_of_the_last_replica_in_sync_is_not_replaced_silently() {
 #[test]
 fn a_lost_disk_is_replaced_and_no_removal_costs_the_quorum() {
     let layout = [(BOTH, "a"), (BOTH, "b"), ("controller", "c"), ("broker", "c")];
-    let mut nodes = Racks::start("disks", &layout);
+    let mut nodes = Nodes::in_racks("disks", &layout);
     create(&nodes, "orders", "1:2:4,2:4:1,4:1:2,1:4:2");
     nodes.ok("topic produce orders a b c");
     nodes.ok("kafka-topics --create --topic alone --replica-assignment 4,4");
-    let replace = |nodes: &Racks, id| format!("cluster replace-disk --config {}", nodes.config(id));
+    let replace =
+        |nodes: &Nodes, id| format!("cluster replace-disk --config {}", nodes.config(id).display());
     assert_has(&nodes.exits(1, "cluster remove 3"), "node 3 is still running");
 
     // A dedicated controller, with a start command that fails.
@@ -296,7 +296,10 @@ fn a_lost_disk_is_replaced_and_no_removal_costs_the_quorum() {
     let said = nodes.exits(1, &format!("{} --start false", replace(&nodes, 3)));
     assert_has(&said, "the start command failed");
     nodes.run(3);
-    let add = format!("kafka-metadata-quorum --command-config {} add-controller", nodes.config(3));
+    let add = format!(
+        "kafka-metadata-quorum --command-config {} add-controller",
+        nodes.config(3).display()
+    );
     until("the stale voter", || {
         nodes.ask(&add).err.contains("remove-controller --controller-id 3")
     });

@@ -1,7 +1,6 @@
 //! Every numeric setting of a broker at its lowest, highest and special values: a node with such a file
 //! serves clients, stops when it is told to, and neither panics nor takes all memory.
 
-use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -9,7 +8,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ottla_config::{BrokerConfig, Kind, Type, Valid, refuse_unsafe};
 use ottla_protocol::codec::{ApiRequest, Records};
-use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::Timestamp;
 use ottla_protocol::messages as m;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
@@ -160,15 +158,8 @@ impl Node {
     fn call<R: ApiRequest>(&self, version: i16, request: &R) -> Result<R::Response, String> {
         let name = std::any::type_name::<R>().rsplit("::").next().unwrap_or_default();
         let fail = |error: std::io::Error| format!("{name}: {error}");
-        let mut stream = &self.stream;
-        stream.set_read_timeout(Some(HANGS)).map_err(fail)?;
-        let frame = encode_request(version, 1, None, request).unwrap().bytes;
-        stream.write_all(&frame).map_err(fail)?;
-        let mut size = [0; 4];
-        stream.read_exact(&mut size).map_err(fail)?;
-        let mut answer = vec![0; i32::from_be_bytes(size) as usize];
-        stream.read_exact(&mut answer).map_err(fail)?;
-        Ok(decode_response::<R>(answer.into(), version).unwrap().1)
+        self.stream.set_read_timeout(Some(HANGS)).map_err(fail)?;
+        crate::support::call_on(&self.stream, version, request).map_err(fail)
     }
 
     /// The peak resident memory on Linux. Other systems report only the current one.

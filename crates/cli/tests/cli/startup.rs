@@ -4,8 +4,7 @@ mod child;
 mod signals;
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -121,13 +120,7 @@ impl Node {
     }
 
     fn readiness(&self) -> String {
-        let mut stream = TcpStream::connect(self.address(3)).unwrap();
-        stream
-            .write_all(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
-            .unwrap();
-        let mut page = String::new();
-        stream.read_to_string(&mut page).unwrap();
-        page
+        crate::support::http(&self.address(3), "GET /readyz HTTP/1.1", "", "")
     }
 
     /// Runs `kafka-features` against this broker.

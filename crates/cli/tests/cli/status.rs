@@ -3,7 +3,7 @@
 use ottla_protocol::messages as m;
 use serde_json::{Value, json};
 
-use crate::support::trio::Trio;
+use crate::support::nodes::Nodes;
 use crate::support::{
     AUTHORIZER, call, fails, fresh, json, node, ok, ok_with, ottla, run_command, scratch, start_on,
     start_with, txn, until,
@@ -188,7 +188,7 @@ fn implausible_group_options_are_rejected_or_get_a_warning() {
 
 #[test]
 fn a_move_and_a_cordon_are_visible_and_healthy() {
-    let mut nodes = Trio::start("maintenance", "");
+    let mut nodes = Nodes::trio("maintenance", "");
     nodes.ok("cluster health --wait=2m");
     let server = format!("--bootstrap-server {}", nodes.address(1));
     nodes.ok(&format!("kafka-topics {server} --create --topic t --replica-assignment 1:2"));

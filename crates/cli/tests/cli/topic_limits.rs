@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::support::nodes::{IDS, Nodes};
 use crate::support::ports::free_ports;
-use crate::support::trio::{IDS, Trio};
 use crate::support::{Done, OTTLA, ottla, run_command, scratch, start_on, until};
 
 /// The security and the defaults of docs/CLUSTER.md, without TLS. The nodes authenticate with PLAIN.
@@ -31,12 +31,12 @@ const TOO_MANY: &str =
 /// The operator's directory, which has `admin.properties`.
 struct Workstation {
     dir: PathBuf,
-    trio: Trio,
+    trio: Nodes,
 }
 
 impl Workstation {
     fn start() -> Self {
-        let this = Self { trio: Trio::start("team", SECURED), dir: scratch("workstation") };
+        let this = Self { trio: Nodes::trio("team", SECURED), dir: scratch("workstation") };
         let servers = IDS.map(|id| this.trio.address(id)).join(",");
         for (user, mechanism, module) in [
             ("node", "PLAIN", "plain.PlainLoginModule"),

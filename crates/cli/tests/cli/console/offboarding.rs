@@ -1,7 +1,5 @@
 //! The manual's procedure that offboards a user, and the advice of `ottla user`.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 
@@ -97,13 +95,9 @@ impl Site {
         }
         let basic = self.ok(&format!("printf %s '{}:{}' | base64", login.name, login.secret)).out;
         let basic = basic.replace('\n', "");
-        let mut stream = TcpStream::connect(&self.registry).unwrap();
-        let head = format!("Host: localhost\r\nAuthorization: Basic {basic}\r\nConnection: close");
-        stream
-            .write_all(format!("GET /schemas/types HTTP/1.1\r\n{head}\r\n\r\n").as_bytes())
-            .unwrap();
-        let mut response = String::new();
-        stream.read_to_string(&mut response).unwrap();
+        let header = format!("Authorization: Basic {basic}\r\n");
+        let response =
+            crate::support::http(&self.registry, "GET /schemas/types HTTP/1.1", &header, "");
         results.push(status(&response) != 401);
         if !login.is_token {
             let credentials = json!({"user": login.name, "password": login.secret});

@@ -2,11 +2,11 @@
 
 use rustix::process::Signal;
 
-use crate::support::trio::Trio;
+use crate::support::nodes::Nodes;
 
 #[test]
 fn a_second_signal_ends_the_wait_for_a_frozen_quorum() {
-    let mut trio = Trio::start("second-signal", "");
+    let mut trio = Nodes::trio("second-signal", "");
     for id in [2, 3] {
         trio.process(id).signal(Signal::STOP);
     }

@@ -1,10 +1,9 @@
 //! A node in this process, and the binary run against it.
 #![allow(dead_code, reason = "each test file uses a part")]
 
+pub(crate) mod nodes;
 pub(crate) mod ports;
 pub(crate) mod process;
-pub(crate) mod racks;
-pub(crate) mod trio;
 pub(crate) mod txn;
 
 use std::io::{BufRead, BufReader, Lines, Read, Write};
@@ -193,13 +192,31 @@ pub(crate) fn call<R: ApiRequest>(version: i16, request: &R) -> R::Response {
 
 /// Like [`call`], for the node at `address`.
 pub(crate) fn call_at<R: ApiRequest>(address: &str, version: i16, request: &R) -> R::Response {
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.write_all(&encode_request(version, 1, None, request).unwrap().bytes).unwrap();
+    call_on(&TcpStream::connect(address).unwrap(), version, request).unwrap()
+}
+
+/// Sends a request on an open connection, and reads its response.
+pub(crate) fn call_on<R: ApiRequest>(
+    mut stream: &TcpStream,
+    version: i16,
+    request: &R,
+) -> std::io::Result<R::Response> {
+    stream.write_all(&encode_request(version, 1, None, request).unwrap().bytes)?;
     let mut size = [0; 4];
-    stream.read_exact(&mut size).unwrap();
+    stream.read_exact(&mut size)?;
     let mut answer = vec![0; i32::from_be_bytes(size) as usize];
-    stream.read_exact(&mut answer).unwrap();
-    decode_response::<R>(answer.into(), version).unwrap().1
+    stream.read_exact(&mut answer)?;
+    Ok(decode_response::<R>(answer.into(), version).unwrap().1)
+}
+
+/// Sends an HTTP request, and returns the whole response. `headers` come first, so that their `Host` counts.
+pub(crate) fn http(address: &str, line: &str, headers: &str, body: &str) -> String {
+    let mut stream = TcpStream::connect(address).unwrap();
+    let more = format!("Host: {address}\r\nConnection: close\r\nContent-Length: {}", body.len());
+    stream.write_all(format!("{line}\r\n{headers}{more}\r\n\r\n{body}").as_bytes()).unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 /// Waits until `condition` holds, and fails after a minute.
