@@ -30,7 +30,7 @@ build:          ## the release binary, target/release/ottla
 	$(CARGO) build --release --bin ottla
 
 install:        ## the release binary, on the PATH (Cargo's bin directory)
-	$(CARGO) install --locked --path crates/cli
+	$(CARGO) install --locked --path crates/tools/cli
 
 image:          ## the container images ottla:dev and ottla:dev-slim
 	docker/build

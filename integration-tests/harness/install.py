@@ -207,7 +207,7 @@ def install_venv():
 def install_pytest():
     """mypy reads pytest's types from here when it checks the Python package's plug-in."""
     install_venv()
-    requirements = HOME.parent / "crates" / "cli" / "python" / "tests" / "requirements.txt"
+    requirements = HOME.parent / "crates" / "tools" / "cli" / "python" / "tests" / "requirements.txt"
     target = CACHE / "pytest"
 
     def build():

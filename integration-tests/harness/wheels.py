@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-TESTS = ROOT / "crates" / "cli" / "python" / "tests"
+TESTS = ROOT / "crates" / "tools" / "cli" / "python" / "tests"
 
 
 def user_environment(**variables):

@@ -9,7 +9,7 @@ from pathlib import Path
 from harness import install
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = ROOT / "crates" / "console" / "src" / "page"
+PAGE = ROOT / "crates" / "host" / "console" / "src" / "page"
 
 
 def main():

@@ -35,7 +35,7 @@ def main():
     mypy = [tool("mypy"), "--strict", "--scripts-are-modules", "--no-error-summary", "--cache-dir=/dev/null"]
     commands = [[tool("ruff"), "check", "--quiet", *files],
                 [*mypy, *typed],
-                [*mypy, f"--python-executable={install.CACHE / 'pytest' / 'bin' / 'python'}", "crates/cli/python/ottla"],
+                [*mypy, f"--python-executable={install.CACHE / 'pytest' / 'bin' / 'python'}", "crates/tools/cli/python/ottla"],
                 [*mypy, "--follow-imports=silent", "--allow-untyped-calls", "--implicit-reexport", *with_harness,
                  "integration-tests/pod_replay", "integration-tests/real_kubernetes", "integration-tests/kafka_suites",
                  "integration-tests/harness/ports.py", "integration-tests/clients/errors",
@@ -46,7 +46,7 @@ def main():
                  "integration-tests/harness/queues/queue_workers.py", "integration-tests/clients/queues/queue_worker.py",
                  *(f"integration-tests/harness/{name}.py"
                    for name in ("clients/client_scenarios", "clients/wire", "faults/namespaces", "names", "text"))]]
-    env = {**os.environ, "MYPYPATH": os.pathsep.join([str(ROOT / "integration-tests"), str(ROOT / "crates" / "cli" / "python")])}
+    env = {**os.environ, "MYPYPATH": os.pathsep.join([str(ROOT / "integration-tests"), str(ROOT / "crates" / "tools" / "cli" / "python")])}
     return int(any(subprocess.run(command, cwd=ROOT, env=env).returncode for command in commands))
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from .listing import CheckError, Surface
 
 TOKEN = re.compile(r'''//[^\n]*|/\*.*?\*/|b?r(#*)".*?"\1|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'|(?:r#)?\w+|::|=>|\S''', re.DOTALL)
-JSON_CRATES = ("console", "health", "mirror", "registry", "schema", "server", "tools")
+JSON_CRATES = ("console", "health", "mirror", "registry", "schema", "server", "commands")
 TEST_ONLY = "# [ cfg ( test ) ]".split()
 METHOD = "GET|POST|PUT|PATCH|DELETE"
 DEPTH = {"(": 1, "[": 1, "{": 1, ")": -1, "]": -1, "}": -1}
@@ -36,9 +36,11 @@ def tokenize(text: str) -> list[str]:
 
 
 def files(root: Path, pattern: str) -> Iterator[tuple[Path, list[str]]]:
-    for path in sorted((root / "crates").glob(pattern)):
-        if not {"tests", "tests.rs"} & set((relative := path.relative_to(root / "crates")).parts):
-            yield relative, tokenize(path.read_text())
+    """`pattern` and the resulting paths begin with a crate's folder, without its group."""
+    for group in sorted((root / "crates").iterdir()):
+        for path in sorted(group.glob(pattern)):
+            if not {"tests", "tests.rs"} & set((relative := path.relative_to(group)).parts):
+                yield relative, tokenize(path.read_text())
 
 
 def literal_keys(tokens: list[str], prefix: str = "") -> Iterator[str]:
@@ -120,7 +122,7 @@ def query_parameters(root: Path) -> Surface:
 
 def add_tool_aliases(root: Path, found: Surface) -> None:
     """Adds the flags that the kafka-* tools replace before they parse their arguments."""
-    texts = {path.stem: " ".join(tokens) for path, tokens in files(root, "tools/src/kafka_tools/*.rs")}
+    texts = {path.stem: " ".join(tokens) for path, tokens in files(root, "commands/src/kafka_tools/*.rs")}
     for tool, module in re.findall(r'"(kafka-[\w-]+)" , & (\w+) :: SPEC', texts["mod"]):
         if module not in texts:
             raise CheckError(f"failed to list the short flags of {tool}: kafka_tools/{module}.rs does not exist")

@@ -44,19 +44,19 @@ class Recording(Case):
 
 class Extraction(Case):
     def test_json_fields_have_their_serialized_names(self) -> None:
-        self.write("crates/tools/src/a.rs", '''
+        self.write("crates/tools/commands/src/a.rs", '''
             #[derive(Serialize)] struct A { #[serde(rename = "x")] pub(crate) a: Map<u8, u8>, #[serde(skip)] b: u8, r#type: u8 }
             #[cfg(test)] mod tests { fn f() { json!({"test": '}'}) } }
             fn f() { let v = json!({"a": {"b": g(1, '"')}, /* "no": 1 */ "c": "//"}); v["d"] = 1; m.insert("e".into(), 1); }''')
-        expected = {"tools/src/a.rs A": {"x", "type"}, "tools/src/a.rs f": {"a", "a.b", "c", "d", "e"}}
+        expected = {"commands/src/a.rs A": {"x", "type"}, "commands/src/a.rs f": {"a", "a.b", "c", "d", "e"}}
         self.assertEqual(source.json_fields(self.root).subjects, expected)
 
     def test_routes_have_methods_and_no_variable_names(self) -> None:
-        self.write("crates/console/src/a.rs", 'r.route("/x", post(x)); match m { ("GET", [kind @ ("a" | "b"), name]) => f() }')
+        self.write("crates/host/console/src/a.rs", 'r.route("/x", post(x)); match m { ("GET", [kind @ ("a" | "b"), name]) => f() }')
         self.assertEqual(source.routes(self.root).subjects, {"/x": {"POST"}, "/api/v1/a/{}": {"GET"}, "/api/v1/b/{}": {"GET"}})
 
     def test_only_a_metric_without_samples_gets_its_declared_labels(self) -> None:
-        path = self.root / "crates/server/src/metrics/declared.rs"
+        path = self.root / "crates/host/server/src/metrics/declared.rs"
         path.parent.mkdir(parents=True)
         path.write_text('A: Gauge "empty" ["a", "b"] "A."; B: Gauge "sampled" ["a"] "B."; C: Gauge "absent" ["a"] "C.";')
         found = node.metrics("# TYPE empty gauge\n# TYPE sampled gauge\nsampled 1\n")

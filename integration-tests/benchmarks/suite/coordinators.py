@@ -1,4 +1,4 @@
-"""The section that measures transactions and consumer groups with ottla-bench (crates/bench)."""
+"""The section that measures transactions and consumer groups with ottla-bench (crates/testing/bench)."""
 
 import re
 import subprocess
@@ -18,7 +18,7 @@ ROW = re.compile(r" [\d.]+ / ([\d.]+) / [\d.]+$", re.MULTILINE)
 
 
 def ottla_bench(side: Deployment, rows: int, seconds: int, *arguments: str) -> list[float]:
-    """Runs one round, and returns the values of the table rows in the order of ROWS in crates/bench."""
+    """Runs one round, and returns the values of the table rows in the order of ROWS in crates/testing/bench."""
     command = [setup.ottla_bench(), *arguments, "--broker", side.address, "--pid", ",".join(map(str, side.pids)),
                "--rounds", "1", "--seconds", str(seconds)]
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=120)

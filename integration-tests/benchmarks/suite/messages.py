@@ -11,7 +11,7 @@ from typing import Any
 
 from harness.clients.wire import request_frame
 
-SCHEMA = Path(__file__).parents[3] / "crates/protocol/schemas/rpc.schema"
+SCHEMA = Path(__file__).parents[3] / "crates/core/protocol/schemas/rpc.schema"
 NUMBERS = {"bool": "?", "int8": "b", "int16": ">h", "uint16": ">H", "int32": ">i", "int64": ">q", "float64": ">d", "uuid": "16s"}
 Message = dict[str, Any]
 

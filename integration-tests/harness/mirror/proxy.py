@@ -12,7 +12,7 @@ from kafka.protocol.consumer import FetchResponse
 from harness.broker import free_ports, read_exactly
 
 PRODUCE, FETCH, OFFSET_COMMIT, OFFSET_FETCH, CREATE_PARTITIONS, INCREMENTAL_ALTER_CONFIGS = 0, 1, 8, 9, 37, 44
-# The sizes of the mirror's tagged fields, by tag (crates/protocol/src/private_tags.rs).
+# The sizes of the mirror's tagged fields, by tag (crates/core/protocol/src/private_tags.rs).
 CONDITIONS = {20_311: 12, 20_312: 8, 20_313: 17}
 MIRROR_ACKS = -20_312
 SECONDS = 120

@@ -165,7 +165,7 @@ def test_a_fixture_syncs_only_the_users_directories(name: str) -> None:
     with tempfile.TemporaryDirectory() as directory:
         trace = Path(directory, "trace")
         run("strace", "--seccomp-bpf", "-fyqq", "-o", trace, "-e", "trace=fsync,fdatasync,syncfs",
-            "-E", f"PYTHONPATH={install.HOME.parent / 'crates/cli/python'}",
+            "-E", f"PYTHONPATH={install.HOME.parent / 'crates/tools/cli/python'}",
             sys.executable, "-Bc", FIXTURE_PRELUDE + statement, Path(directory, "named"))
         calls = re.findall(r"\w*sync\w*\(.*", trace.read_text())
         assert bool(calls) == must_sync, f"{len(calls)} calls, such as {calls[:1]}; synced"

@@ -35,9 +35,9 @@ PAGES = ["CLUSTER", "OPERATIONS", "UPGRADING", "MIGRATION", "BACKUP", "TROUBLESH
          "reference/operations", "reference/backups"]
 # These start a single node; the suite `first-use` covers that.
 ELSEWHERE = {("CONFIGURATION", "Configuration", 0)}
-# crates/cli/tests/cli/topic_limits.rs runs these.
+# crates/tools/cli/tests/cli/topic_limits.rs runs these.
 ELSEWHERE |= {("ACLS", "Onboard a team", step) for step in range(5)}
-# crates/cli/tests/cli/console/offboarding.rs runs these.
+# crates/tools/cli/tests/cli/console/offboarding.rs runs these.
 ELSEWHERE |= {("ACLS", "Offboard a user", step) for step in range(3)}
 # Fewer partitions and shorter intervals, for time only.
 SETTINGS = "offsets.topic.num.partitions=6\nreplica.lag.time.max.ms=10000\nlog.segment.delete.delay.ms=1000\n"

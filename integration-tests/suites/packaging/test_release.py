@@ -25,7 +25,7 @@ pytestmark = [
 ]
 
 RELEASE = HOME.parent / ".build" / "release"
-WORKLOAD = HOME.parent / "crates" / "cli" / "python" / "tests" / "workload.py"
+WORKLOAD = HOME.parent / "crates" / "tools" / "cli" / "python" / "tests" / "workload.py"
 MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}
 QEMU = "qemu-aarch64-static"
 EMULATOR = {"amd64": [], "arm64": [QEMU]}
