@@ -70,7 +70,8 @@ fn elect_all(
     for topic in env.image.topics() {
         let elect_if_needed = |(index, _): (PartitionIndex, &PartitionImage)| {
             let elected = elect(env, Some(topic), index.0, kind);
-            let needed = !matches!(&elected, Err(error) if error.code == ErrorCode::ElectionNotNeeded);
+            let needed =
+                !matches!(&elected, Err(error) if error.code == ErrorCode::ElectionNotNeeded);
             needed.then(|| partition_result(index.0, elected, records))
         };
         let partition_result: Vec<_> = topic.partitions().filter_map(elect_if_needed).collect();

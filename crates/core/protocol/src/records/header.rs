@@ -199,7 +199,7 @@ impl BatchHeader {
 
     /// The header's 61 bytes.
     #[must_use]
-    pub(crate) fn to_bytes(&self) -> [u8; BATCH_HEADER_LEN] {
+    pub(crate) fn to_bytes(self) -> [u8; BATCH_HEADER_LEN] {
         let mut out = [0; BATCH_HEADER_LEN];
         put(&mut out, 0, self.base_offset.0.to_be_bytes());
         put(&mut out, 8, self.length.to_be_bytes());

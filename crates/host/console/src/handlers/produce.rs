@@ -83,8 +83,7 @@ async fn produce(ctx: Context<'_>, topic: &str, draft: Draft) -> Handled<Produce
         None => record,
     };
     let config = ProducerConfig { compression: Compression::None, acks: -1 };
-    let mut settings = ProducerSettings::default();
-    settings.keeps_offsets = true;
+    let settings = ProducerSettings { keeps_offsets: true, ..ProducerSettings::default() };
     let mut producer = Producer::with_settings(&mut kafka, config, settings).await?;
     producer.append(&mut kafka, topic, draft.partition, record).await?;
     let flushed = producer.flush(&mut kafka).await;

@@ -65,7 +65,7 @@ pub(super) fn azure(mock: &Mock) -> Backend {
 
 pub(super) fn environment(variables: &[(&str, &str)]) -> Environment {
     let variables = variables.iter().map(|&(name, value)| (name.into(), value.into())).collect();
-    Environment { variables, ..Environment::default() }
+    Environment { variables }
 }
 
 pub(super) fn multipart(request: &Request) -> Option<String> {

@@ -66,8 +66,8 @@ impl Values<'_> {
     }
 
     fn member(&self) -> Outcome<MemberSettings> {
-        let mut member = MemberSettings::default();
-        member.is_consumer_protocol = self.is("group.protocol", "consumer");
+        let is_consumer_protocol = self.is("group.protocol", "consumer");
+        let mut member = MemberSettings { is_consumer_protocol, ..MemberSettings::default() };
         let (protocol, excluded) = if member.is_consumer_protocol {
             ("consumer", &[STRATEGY, "session.timeout.ms", "heartbeat.interval.ms"][..])
         } else {

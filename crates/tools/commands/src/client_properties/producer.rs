@@ -13,16 +13,19 @@ impl Values<'_> {
         let compression = codec.unwrap_or(Compression::None);
         // `all` is not a number, and means -1 as the default does.
         let acks = self.number("acks").unwrap_or(-1);
-        let mut settings = ProducerSettings::default();
-        settings.compression_level = match compression {
+        let compression_level = match compression {
             Compression::Gzip => self.number("compression.gzip.level").filter(|level| *level > 0),
             Compression::Zstd => self.number("compression.zstd.level"),
             _ => None,
         };
-        settings.batch_bytes = self.number("batch.size");
-        settings.buffer_bytes = BUFFER_BYTES;
-        settings.partitioner = self.partitioner()?;
-        settings.delivery_timeout = self.millis("delivery.timeout.ms");
+        let mut settings = ProducerSettings {
+            compression_level,
+            batch_bytes: self.number("batch.size"),
+            buffer_bytes: BUFFER_BYTES,
+            partitioner: self.partitioner()?,
+            delivery_timeout: self.millis("delivery.timeout.ms"),
+            ..ProducerSettings::default()
+        };
         self.set_number("max.request.size", &mut settings.request_bytes_max);
         self.set_number("retries", &mut settings.retries_max);
         self.set_millis("retry.backoff.ms", &mut settings.retry_pause);
