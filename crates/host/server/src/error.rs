@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use ottla_config::{BrokerConfig, ConfigError};
 use ottla_storage::dirs::DirsError;
 
-use crate::format::FormatCommand;
+use crate::format_command::FormatCommand;
 
 /// An error that prevents a node from starting or its storage from being formatted.
 #[derive(Debug, thiserror::Error)]

@@ -8,7 +8,6 @@ mod own_address;
 
 use std::path::Path;
 
-pub(crate) use advice::FormatCommand;
 pub use first_voters::FirstVoters;
 pub(crate) use first_voters::InitialController;
 use ottla_config::BrokerConfig;

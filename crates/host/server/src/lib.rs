@@ -23,6 +23,7 @@ mod env;
 mod error;
 mod fail_stop;
 mod format;
+mod format_command;
 mod health;
 mod host;
 mod http;

@@ -14,6 +14,7 @@ use crate::config::{Loaded, all_dirs};
 use crate::env::disk::RealDisk;
 use crate::error::StartError;
 use crate::format;
+use crate::format_command::FormatCommand;
 use crate::random::random_uuid;
 
 /// Checks what [`open_dirs`] checks, without locking.
@@ -64,8 +65,7 @@ fn plan<'a>(config: &'a BrokerConfig, paths: &'a [PathBuf]) -> Result<OpenDirs<'
 fn with_advice(disk: &dyn Disk, loaded: &Loaded, error: DirsError) -> StartError {
     match error {
         DirsError::Unformatted { path } => {
-            let command =
-                format::FormatCommand::for_node(disk, &loaded.config, loaded.file.as_deref());
+            let command = FormatCommand::for_node(disk, &loaded.config, loaded.file.as_deref());
             StartError::Unformatted { path, command }
         }
         error => StartError::Dirs(error),
