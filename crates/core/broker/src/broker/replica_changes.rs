@@ -167,15 +167,15 @@ impl ReplicaPublisher {
     }
 
     fn delete(&self, replicas: &[Arc<Partition>], reason: RemovalReason) {
-        for replica in replicas {
-            self.partitions.remove(replica.name.topic_id, replica.name.index);
-        }
+        // Each change of a partition that has moved away queues a removal, and only the first finds the replica.
+        let remove = |it: &Arc<Partition>| self.partitions.remove(it.name.topic_id, it.name.index);
+        let replicas: Vec<_> = replicas.iter().filter_map(remove).collect();
         if reason == RemovalReason::TopicDeleted {
             let topics: BTreeSet<_> = replicas.iter().map(|it| it.name.topic_id).collect();
             topics.into_iter().for_each(|id| self.partitions.forget_deleted_topic(id));
         }
         let unload = |partition: &Partition| self.coordinators.unload(partition);
-        self.logs.deleter.delete_replicas(replicas, reason, unload);
+        self.logs.deleter.delete_replicas(&replicas, reason, unload);
     }
 
     fn defer(&self, replica: &Partition, change: Change) {

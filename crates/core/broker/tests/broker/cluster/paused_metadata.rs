@@ -158,6 +158,21 @@ fn a_topic_that_is_recreated_during_the_pause_begins_empty_and_delays_no_other_t
 }
 
 #[test]
+fn a_replica_is_deleted_once_although_its_partition_changes_again_during_the_pause() {
+    let (mut cluster, paused) = start();
+    during_write(&mut cluster, &paused, |cluster| {
+        for broker in [3, 1] {
+            cluster.begin_reassignment("paused", &[broker], true);
+            cluster.until(|cluster| cluster.replicas("paused") == [broker], "reassigned");
+            cluster.run_for(600);
+        }
+    });
+    resume(&mut cluster);
+    assert!(paused.is_removed());
+    assert_eq!(paused.directory().offline(), None);
+}
+
+#[test]
 fn a_paused_leader_sends_its_clients_to_its_successor_and_follows_it_after_the_pause() {
     let (mut cluster, paused) = start();
     cluster.begin_reassignment("paused", &[3, 2], false);
