@@ -21,7 +21,7 @@ use super::log_starts_by_id::LogStartsById;
 pub(super) struct RecoveryState {
     /// Whether the logs may skip recovery: `.kafka_cleanshutdown` existed, and nothing has overridden it.
     clean: AtomicBool,
-    /// The logs that have a recovery point but no directory: they were deleted or moved just before a crash, or
+    /// The logs that have a recovery point but no directory: they were deleted just before a crash, or
     /// removed while the broker was down.
     missing_logs: checkpoint::Offsets,
     recovery_points: Mutex<checkpoint::Offsets>,

@@ -507,6 +507,25 @@ fn the_source_checkpoints_drop_a_replica_after_its_move() {
 }
 
 #[test]
+fn a_crash_just_after_a_move_finds_no_recovery_point_without_its_log() {
+    let fixture = Fixture::new(&[]);
+    fixture.create("t", 1, &[("flush.messages", "1")]);
+    fixture.produce("t", 0..3);
+    fixture.run_all(|_| true);
+    fixture.node.broker.run_in_all_directories(DirectoryWork::RecoveryPoints);
+    let source = fixture.directory("t");
+    let listed = || fixture.checkpointed(source, checkpoint::RECOVERY_POINT, "t");
+    assert_eq!(listed(), Some(Offset(3)));
+    fixture.start_move("t");
+    for _ in 0..10 {
+        fixture.run_all(|job| !matches!(job.sequence(), JobSequence::Checkpoints(_)));
+        fixture.tick(100);
+    }
+    assert_ne!(fixture.directory("t"), source);
+    assert_eq!(listed(), None);
+}
+
+#[test]
 fn the_switch_of_a_move_waits_for_a_checkpoint_of_either_directory() {
     for hung in [DIR, MORE] {
         let fixture = Fixture::new(&[]);
