@@ -76,7 +76,7 @@ docs:           ## regenerate docs/reference from the code, and docker/kubernete
 	OTTLA_BLESS=1 $(UNIT) --quiet reference
 	scripts/check-chart --write
 
-record-interfaces: ## adds new public items, flags, settings, metrics, routes and JSON fields to the released interfaces
+record-interfaces: ## adds new flags, settings, metrics, routes and JSON fields to the released interfaces
 	scripts/stability/check --record
 
 site:           ## the documentation as a searchable site, in .build/site

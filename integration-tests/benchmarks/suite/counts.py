@@ -26,7 +26,7 @@ STEPS = {
     "Requests to other nodes": r"ottla_runtime::rpc|ottla_net::client|ottla_server::peers|ottla_broker::broker::adapter::Call",
     "Tokio, tasks and job queues": r"tokio|ottla_net::task|ottla_server::job_queues",
     "Connection driver": r"ottla_net|ottla_server::network",
-    "Quorum and periodic work": r"ottla_(raft|health|lag|coordinator)|ottla_broker::(quorum|lifecycle|log|coordinator|share)\b",
+    "Quorum and periodic work": r"ottla_(raft|health|local::lag|coordinator)|ottla_broker::(quorum|lifecycle|log|coordinator|share)\b",
 }
 
 

@@ -201,7 +201,6 @@ error_codes! {
     GroupDeletionFailed = 134, "GROUP_DELETION_FAILED";
     StreamsTopologyDescriptionUpdateFailed = 135, "STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED";
     ControllerIdNotRegistered = 136, "CONTROLLER_ID_NOT_REGISTERED";
-    // Add new codes below this marker.
 }
 
 #[cfg(test)]

@@ -3,8 +3,6 @@
 //! A top-level message is re-exported here; the structs inside it live in its own module:
 //! [`ProduceRequest`] and [`produce_request::TopicProduceData`]. Field names are the schema's in
 //! snake case (`Type` is `type_`). A field that the version at hand lacks reads as its default.
-//! A field that the schema marks with `since` is read and assigned like the others. A struct literal cannot
-//! name it: append `.with_<field>(value)` instead.
 //!
 //! What is emitted, and why: per struct one `read` and one `write`, plain statements over the
 //! functions of [`codec`](crate::codec) that are compiled once. Nothing is generic per message and

@@ -119,7 +119,7 @@ mod tests {
         let loggers = Loggers::default();
         assert_eq!(level_of(&loggers, "kafka.server.KafkaApis"), "WARN");
         let directives = loggers.change(&[("kafka.server", Some("DEBUG"))], "warn");
-        let crates = "ottla_broker=DEBUG,ottla_replication=DEBUG,ottla_runtime::rpc=DEBUG,ottla_runtime=DEBUG";
+        let crates = "ottla_broker=DEBUG,ottla_replication=DEBUG,ottla_runtime=DEBUG";
         assert_eq!(directives, format!("warn,{crates}"));
         assert_eq!(level_of(&loggers, "kafka.server.KafkaApis"), "DEBUG");
         assert_eq!(level_of(&loggers, "kafka.network"), "WARN");

@@ -14,7 +14,7 @@ use crate::log::Log;
 /// The thresholds and the memory budget of one compaction pass.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct CleanRules {
-    /// `min.backlog.dirty.ratio`: a log is compacted once its dirty ratio exceeds this.
+    /// `min.cleanable.dirty.ratio`: a log is compacted once its dirty ratio exceeds this.
     pub min_dirty_ratio: f64,
     /// `min.compaction.lag.ms`: records younger than this are not compacted.
     pub min_lag_ms: i64,
@@ -83,7 +83,7 @@ pub struct CleanBacklog {
     /// `max.compaction.lag.ms`.
     pub delay_ms: i64,
     /// Whether the log must be compacted, because it exceeds `max.compaction.lag.ms` or
-    /// `min.backlog.dirty.ratio`.
+    /// `min.cleanable.dirty.ratio`.
     pub is_due: bool,
 }
 

@@ -33,8 +33,6 @@ impl Waiting {
     }
 }
 
-impl Cluster {}
-
 /// Describes the waiting records as a cause of lag, if there are any.
 pub(super) fn backoff_cause(found: &WaitingByPartition) -> Option<LagCause> {
     let waiting = found.iter().filter(|(_, waiting)| waiting.count > 0);
