@@ -25,14 +25,14 @@ pub fn check_directory_names(
             continue;
         }
         let mut paths = property.value.split(',').map(str::trim);
-        let Some(path) = paths.find(|path| !path.is_ascii() && !is_formatted(path)) else {
+        let Some(path) = paths.find(|path| !path.is_ascii() && is_unformatted(path)) else {
             continue;
         };
         let in_kafka: String = path.bytes().map(char::from).collect();
         return Err(ConfigError::conflict(format!(
             "line {}: {} names {path}, which is not formatted, and Kafka reads that name as another \
-             one. To use {path}, write it as {}. To use the directory of a node that Kafka or Ottla \
-             0.2.3 ran with this file, write {}",
+             one. If the node had data there, mount its volume. For a new node, write the name as {}. \
+             To use the directory that Kafka created with this file, write {}",
             property.line,
             property.key,
             escaped(path),
@@ -42,8 +42,9 @@ pub fn check_directory_names(
     Ok(())
 }
 
-fn is_formatted(path: &str) -> bool {
-    Path::new(path).join(META_PROPERTIES).exists()
+/// False for a failed disk, which startup takes offline.
+fn is_unformatted(path: &str) -> bool {
+    matches!(Path::new(path).join(META_PROPERTIES).try_exists(), Ok(false))
 }
 
 fn escaped(path: &str) -> String {
@@ -72,5 +73,12 @@ mod tests {
         std::fs::create_dir(&dir).unwrap();
         std::fs::write(dir.join(META_PROPERTIES), "").unwrap();
         assert_eq!(check(&format!("log.dirs=/data, {}", dir.display())), Ok(()));
+    }
+
+    #[test]
+    fn an_unreadable_directory_does_not_count_as_unformatted() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = format!("log.dirs={}/gr\u{f6}\u{df}e", file.path().display());
+        assert!(check_directory_names(&text, |_| false).is_ok());
     }
 }
