@@ -13,6 +13,8 @@ use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use super::topic_spec::TopicSpec;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The pause before a creation that failed for lack of brokers is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// What a fixture needs before its test begins.
 #[derive(Debug, Clone, Default)]
@@ -65,15 +67,41 @@ impl InitialTopics {
         poller.wait_for(&format!("{brokers} unfenced brokers"), || {
             (broker.image().brokers().filter(|it| it.is_active()).count() >= brokers).then_some(())
         })?;
+        // Only the controller knows its default replication factor, so only its error shows that brokers are missing.
+        let may_lack_brokers = self.brokers.is_none()
+            && !broker.quorum.is_alone()
+            && missing.iter().any(|topic| topic.replication_factor == -1);
         if !missing.is_empty() {
-            let promise = broker.create_topics(missing);
-            check(poller.wait_for("the controller to create topics", || promise.try_take())?)?;
+            create_missing(broker, &missing, may_lack_brokers, &poller)?;
         }
         self.topics.iter().try_for_each(|TopicSpec { name, .. }| {
             let what = format!("the leaders and logs of topic {name}");
             poller.wait_for(&what, || is_online(broker, name).then_some(()))
         })
     }
+}
+
+fn create_missing(
+    broker: &Broker,
+    topics: &[CreatableTopic],
+    may_lack_brokers: bool,
+    poller: &Poller<'_>,
+) -> Result<(), String> {
+    loop {
+        let promise = broker.create_topics(topics.to_vec());
+        let result = poller.wait_for("the controller to create topics", || promise.try_take())?;
+        let has_time = poller.begun.elapsed() + 2 * RETRY_PAUSE < poller.timeout;
+        if !(may_lack_brokers && has_time && lacks_brokers(&result)) {
+            return check(result);
+        }
+        std::thread::sleep(RETRY_PAUSE);
+    }
+}
+
+fn lacks_brokers(result: &Result<ControllerResponse, ErrorCode>) -> bool {
+    let Ok(ControllerResponse::CreateTopics(response)) = result else { return false };
+    let code = ErrorCode::InvalidReplicationFactor.code();
+    response.topics.iter().any(|topic| topic.error_code == code)
 }
 
 /// Waits for several conditions within one timeout.

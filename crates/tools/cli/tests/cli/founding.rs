@@ -199,6 +199,22 @@ fn the_only_voter_hands_its_replicas_over_before_it_stops() {
 }
 
 #[test]
+fn a_containers_topic_waits_for_the_brokers_that_the_controllers_default_needs() {
+    let [mut controller, mut first, mut second] = Node::three("late-broker");
+    let servers = controller.controller.clone();
+    let listeners = format!("KAFKA_LISTENERS=CONTROLLER://{servers}");
+    let settings =
+        ["KAFKA_PROCESS_ROLES=controller", &listeners, "KAFKA_DEFAULT_REPLICATION_FACTOR=2"];
+    controller.container(&servers, &settings).serves();
+    for (node, topics) in [(&mut first, "orders:3"), (&mut second, "")] {
+        let listeners = format!("KAFKA_LISTENERS=PLAINTEXT://{}", node.broker);
+        let topics = format!("KAFKA_CREATE_TOPICS={topics}");
+        node.container(&servers, &["KAFKA_PROCESS_ROLES=broker", &listeners, &topics]).serves();
+    }
+    until("the late broker has a replica", || second.dir.join("data/orders-0").exists());
+}
+
+#[test]
 fn a_single_node_that_lost_only_its_metadata_volume_does_not_start_a_new_cluster() {
     let [mut node, ..] = Node::three("metadata-volume");
     let dirs = format!("KAFKA_LOG_DIRS={0}/data,{0}/more", node.dir.display());
