@@ -120,22 +120,35 @@ impl Checkpoints {
     /// Like [`Self::checkpoint_log_offsets`], for a caller that holds the directory's checkpoint lock.
     fn write_log_offsets(&self, state: &DirectoryState) -> bool {
         let directory = &state.directory;
-        let mut is_written = self.write_log_starts(directory);
-        if directory.changed.take_recovery_points() {
-            let point = |partition: &Partition| Some(partition.recovery_point());
-            match self.write_checkpoint(directory, checkpoint::RECOVERY_POINT, point) {
-                Some(offsets) => {
-                    let local = offsets.iter().filter(|(p, _)| p.directory().id == directory.id);
-                    local.for_each(|(p, offset)| p.checkpointed(*offset));
-                }
-                None => {
-                    directory.changed.recovery_point();
-                    is_written = false;
-                }
-            }
-        }
+        let has_log_starts = self.write_log_starts(directory);
+        let is_written = self.write_recovery_points(directory) && has_log_starts;
         // Before startup has opened the logs, every cleaner offset would look stale.
         (!self.ctx.is_serving() || self.write_cleaner_offsets(state)) && is_written
+    }
+
+    /// Writes `recovery-point-offset-checkpoint` if a recovery point changed.
+    pub(super) fn checkpoint_recovery_points(&self, directory: &Arc<Directory>) {
+        // A hung write may hold the lock of an offline directory forever.
+        if directory.offline().is_none() {
+            let _writing = directory.lock_checkpoints();
+            self.write_recovery_points(directory);
+        }
+    }
+
+    /// Like [`Self::write_high_watermarks`], for the recovery points.
+    fn write_recovery_points(&self, directory: &Arc<Directory>) -> bool {
+        if !directory.changed.take_recovery_points() {
+            return true;
+        }
+        let point = |partition: &Partition| Some(partition.recovery_point());
+        let Some(offsets) = self.write_checkpoint(directory, checkpoint::RECOVERY_POINT, point)
+        else {
+            directory.changed.recovery_point();
+            return false;
+        };
+        let local = offsets.iter().filter(|(p, _)| p.directory().id == directory.id);
+        local.for_each(|(p, offset)| p.checkpointed(*offset));
+        true
     }
 
     /// Removes a deleted partition's checkpoint entries before its name is reused. Otherwise crash recovery

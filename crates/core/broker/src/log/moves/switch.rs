@@ -5,7 +5,7 @@
 //! 2. The records that arrived during those fsyncs are copied while appends continue.
 //! 3. Under the partition's lock and without an fsync, the last records are copied, and the future log is
 //!    renamed and replaces the current log.
-//! 4. The rename is synced, the old directory's checkpoints drop the log, and it is renamed to `-delete`.
+//! 4. The rename is synced, the old log's recovery point is removed, and that log is renamed to `-delete`.
 //!
 //! A directory with the replica's name therefore exists at all times. If a crash leaves two, startup uses the
 //! one in the log directory that the metadata assigns (`open.rs`).
@@ -82,9 +82,7 @@ impl Moves {
         // The log start offset may have risen since its checkpoint.
         self.checkpoints.checkpoint_log_starts(&target);
         // Startup takes a recovery point without its log for a loss, and then distrusts the replica.
-        if let Some(source) = self.ctx.state_of(&old) {
-            self.checkpoints.checkpoint_log_offsets(source);
-        }
+        self.checkpoints.checkpoint_recovery_points(&old);
         let from = dirs::log_dir_name(&name.topic, name.index);
         if let Err(error) = self.deleter.mark_deleted(&old, &from, &name.topic, name.index) {
             let what = format!("failed to delete the old log of {name} after its move");
