@@ -19,7 +19,10 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
 }
 
 /// Decodes a file, and returns whether it had invalid bytes. They become [`REPLACEMENT_CHARACTER`].
-pub(crate) fn decode_lossy(bytes: &[u8]) -> Result<(String, bool), String> {
+///
+/// # Errors
+/// The file is binary.
+pub fn decode_lossy(bytes: &[u8]) -> Result<(String, bool), String> {
     let (text, _, has_invalid_bytes) = encoding_rs::UTF_8.decode(bytes);
     if text.contains('\0') {
         return Err("the text contains NUL bytes, like UTF-16 without a byte order mark: save \
@@ -34,6 +37,18 @@ pub(crate) fn decode_lossy(bytes: &[u8]) -> Result<(String, bool), String> {
 /// # Errors
 /// An I/O error, an error of [`decode`], or more than `bytes_max` bytes.
 pub fn read(file: impl Read, bytes_max: u64) -> io::Result<String> {
+    read_with(file, bytes_max, decode)
+}
+
+/// Like [`read`], with a decoder that knows the file's comments.
+///
+/// # Errors
+/// As for [`read`].
+pub fn read_with(
+    file: impl Read,
+    bytes_max: u64,
+    decode: fn(&[u8]) -> Result<String, String>,
+) -> io::Result<String> {
     let mut bytes = Vec::new();
     let text = if file.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 > bytes_max {
         Err(format!("the file exceeds the limit of {bytes_max} bytes"))

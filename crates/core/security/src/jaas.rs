@@ -137,6 +137,24 @@ const fn module_class(mechanism: Mechanism) -> &'static str {
     }
 }
 
+/// Checks that only the comments of a JAAS file contain the character that replaces invalid bytes.
+///
+/// # Errors
+/// A name or a value contains it.
+pub fn check_encoding(text: &str) -> Result<(), JaasError> {
+    let mut tokens = Tokens::new(text);
+    while let Some(token) = tokens.next() {
+        let is_invalid = match token {
+            Token::Text(text) => text.contains(char::REPLACEMENT_CHARACTER),
+            Token::Symbol(symbol) => symbol == char::REPLACEMENT_CHARACTER,
+        };
+        if is_invalid {
+            return tokens.expected("UTF-8");
+        }
+    }
+    Ok(())
+}
+
 /// The modules of the first section in `names` that exists, with system properties expanded.
 fn read_section(
     text: &str,

@@ -6,8 +6,8 @@ use ottla_protocol::codec::UnknownTaggedFields;
 use ottla_protocol::private_tags::{PrivateField, WaitingRecords};
 
 use super::lag_causes::{LagCause, RecordPosition};
+use crate::TopicPartition;
 use crate::time::show_duration;
-use crate::{Cluster, TopicPartition};
 
 /// The waiting records of one partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -258,7 +258,7 @@ fn module(mechanism: Mechanism, settings: &Properties) -> Result<Option<Module>,
     }
     let Some(path) = java::file("java.security.auth.login.config") else { return Ok(None) };
     let wrong = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
-    let text = crate::text_file::read(&path).map_err(|error| wrong(&error))?;
+    let text = crate::text_file::read_jaas(&path).map_err(|error| wrong(&error))?;
     let section = Section::find_in_file(&text, &["KafkaClient"], &java::property);
     let section = section.map_err(|error| wrong(&error))?;
     Ok(section.and_then(|section| section.for_client(mechanism).cloned()))

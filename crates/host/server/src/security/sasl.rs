@@ -26,7 +26,7 @@ const EVERY_MODULE: &str = "KafkaServer { PlainLoginModule required; ScramLoginM
 /// The contents of the JAAS file that `KAFKA_OPTS` names, if any.
 pub(crate) fn login_file() -> Result<Option<String>, StartError> {
     let Some(path) = java::file("java.security.auth.login.config") else { return Ok(None) };
-    ottla_client::text_file::read(&path).map(Some).map_err(|error| {
+    ottla_client::text_file::read_jaas(&path).map(Some).map_err(|error| {
         let advice = "correct or remove java.security.auth.login.config in KAFKA_OPTS";
         let message = format!("{}: {error}; {advice}", path.display());
         StartError::system("read the JAAS file")(std::io::Error::new(error.kind(), message))

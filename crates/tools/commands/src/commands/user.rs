@@ -207,9 +207,11 @@ fn password(add: &AddArgs) -> Outcome<Secret> {
 }
 
 fn first_line(input: impl Read + Send + 'static, name: &Path) -> Outcome<Secret> {
-    let mut lines = Lines::new(input);
-    let line = lines.next()?.map(|line| Secret::from(line.text));
-    line.ok_or_else(|| Failure::Failed(format!("{}: no password found", name.display())))
+    let failed = |why: &str| Failure::Failed(format!("{}: {why}", name.display()));
+    let mut lines = Lines::named(input, name.display().to_string());
+    let line = lines.next()?.ok_or_else(|| failed("no password found"))?;
+    let password = ottla_config::text::decode(line.text).map_err(|why| failed(&why))?;
+    Ok(password.as_str().into())
 }
 
 /// Prompts for a password. Echo is disabled before the prompt appears, so fast typing stays hidden.
@@ -241,6 +243,9 @@ mod tests {
         {
             assert!(first_line(input.as_bytes(), name).unwrap().is(want.as_bytes()), "{input:?}");
         }
-        assert!(first_line(&b""[..], name).is_err());
+        for input in [&b""[..], b"secr\xe9t", b"a\0b\0", b"\xff\xfea\0b"] {
+            let error = first_line(input, name).err().unwrap().to_string();
+            assert!(error.starts_with("f: "), "{error}");
+        }
     }
 }

@@ -21,6 +21,8 @@ type Input = BufReader<Box<dyn Read + Send>>;
 /// Lines of arbitrary bytes. Only input that begins with a UTF-16 byte order mark is transcoded.
 pub(crate) struct Lines {
     input: Input,
+    /// The name of the input in errors.
+    name: String,
     /// `None` until the first bytes have arrived.
     encoding: Option<&'static Encoding>,
     line: Vec<u8>,
@@ -45,8 +47,12 @@ fn buffered(input: impl Read + Send + 'static) -> Input {
 
 impl Lines {
     pub(crate) fn new(input: impl Read + Send + 'static) -> Self {
+        Self::named(input, "standard input".to_owned())
+    }
+
+    pub(crate) fn named(input: impl Read + Send + 'static, name: String) -> Self {
         let input = buffered(input);
-        Self { input, encoding: None, line: Vec::new(), is_read_ahead: false, number: 0 }
+        Self { input, name, encoding: None, line: Vec::new(), is_read_ahead: false, number: 0 }
     }
 
     /// Waits for the next line on another thread, so that requests progress meanwhile. The thread does not belong to the
@@ -61,14 +67,17 @@ impl Lines {
     }
 
     fn read_ahead(&mut self) -> Outcome {
-        let failed = |error: io::Error| Failure::Failed(format!("standard input: {error}"));
+        self.fill_line().map_err(|error| Failure::Failed(format!("{}: {error}", self.name)))
+    }
+
+    fn fill_line(&mut self) -> io::Result<()> {
         if self.encoding.is_none() {
-            self.encoding = Some(self.skip_byte_order_mark().map_err(failed)?);
+            self.encoding = Some(self.skip_byte_order_mark()?);
         }
         if !std::mem::replace(&mut self.is_read_ahead, true) {
             self.line.clear();
             let mut input = self.input.by_ref().take(LINE_BYTES_MAX);
-            input.read_until(b'\n', &mut self.line).map_err(failed)?;
+            input.read_until(b'\n', &mut self.line)?;
         }
         Ok(())
     }
@@ -96,8 +105,9 @@ impl Lines {
         let is_transcoded = self.encoding != Some(UTF_8);
         if is_transcoded && find_bytes(&self.line, "\u{fffd}".as_bytes()).is_some() {
             return Err(Failure::Failed(format!(
-                "standard input: line {number} is not valid UTF-16, although the input begins with \
-                 that byte order mark: save it as UTF-8"
+                "{}: line {number} is not valid UTF-16 or contains U+FFFD, and the input begins with \
+                 that byte order mark: save it as UTF-8",
+                self.name
             )));
         }
         let text = self.line.strip_suffix(b"\n").unwrap_or(&self.line);
