@@ -1,9 +1,11 @@
 //! The administrative APIs, request in and answer out, as Kafka 4.4.0 was observed to answer.
 
 use ottla_protocol::codec::ApiRequest;
+use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages as m;
 use ottla_protocol::{ErrorCode, Uuid};
-use ottla_test_node::node::{CLUSTER, Client, DIR, Node, formatted};
+use ottla_raft::{Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter, VoterSet};
+use ottla_test_node::node::{CLUSTER, Client, DIR, Node, directory_of, formatted_to_change};
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -24,8 +26,17 @@ struct TestBroker {
 
 impl TestBroker {
     fn start() -> Self {
-        let settings = [("offsets.topic.num.partitions", "2")];
-        let node = Node::start_with(&formatted(), &settings).unwrap();
+        let key = ReplicaKey { id: BrokerId(1), directory_id: directory_of(1) };
+        let endpoint =
+            Endpoint { listener: "CONTROLLER".into(), host: "localhost".into(), port: 9093 };
+        let voter = Voter { key, endpoints: vec![endpoint], kraft_versions: KRAFT_VERSIONS };
+        let disk = formatted_to_change((1, key.directory_id), &VoterSet::new([voter]));
+        let settings = [
+            ("offsets.topic.num.partitions", "2"),
+            ("controller.quorum.voters", ""),
+            ("num.partitions", "1"),
+        ];
+        let node = Node::start_with(&disk, &settings).unwrap();
         Self { client: node.connect(), node }
     }
 

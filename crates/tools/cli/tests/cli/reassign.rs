@@ -108,7 +108,10 @@ fn balance_and_drain_keep_racks_and_work_with_a_dead_broker() {
     create(&nodes, "pair", "2:5");
     nodes.kill(5);
     await_fenced(&nodes, 5);
-    assert_has(&nodes.ok("cluster balance --execute"), "run `ottla cluster drain 5 --execute`");
+    assert_has(
+        &nodes.exits(0, "cluster balance --execute"),
+        "run `ottla cluster drain 5 --execute`",
+    );
     assert_eq!([1, 4, 5].map(|id| count(&nodes, id)), [5, 5, 5]);
     assert_has(&nodes.exits(1, "cluster drain 3 --execute"), "broker 5 in rack c is down");
     assert_has(&nodes.exits(1, "cluster drain 2"), "pair-0: the reassignment cannot complete");
@@ -199,7 +202,7 @@ fn throttles_are_restored_however_a_drain_ends() {
 
     // After SIGKILL the move stays throttled. The next run takes it over, and gives up on it.
     start(&nodes, SLOW).finish(Some(Signal::KILL));
-    assert_has(&nodes.ok("cluster drain 3"), "has left throttles behind");
+    assert_has(&nodes.exits(0, "cluster drain 3"), "has left throttles behind");
     let said = nodes.exits(1, &format!("{SLOW} --stall-timeout 1s"));
     assert_has(&said, "Resuming 1 reassignment(s)");
     assert_has(&said, "use a higher --rate");
