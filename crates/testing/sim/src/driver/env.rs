@@ -30,6 +30,8 @@ struct State {
     stall: Option<(&'static str, Monotonic)>,
     /// The time during which the background fsyncs of all directories hang.
     sync_stall: Range<u64>,
+    /// Whether the code that runs now would have a thread that never writes to a log directory.
+    forbids_writes: bool,
 }
 
 /// The effects that the broker has requested since the last [`SimEnv::take`].
@@ -61,6 +63,7 @@ impl SimEnv {
                 effects: Effects::default(),
                 stall: None,
                 sync_stall: 0..0,
+                forbids_writes: false,
             }),
             store: Arc::default(),
         })
@@ -88,6 +91,14 @@ impl SimEnv {
 
     pub(crate) fn end_stall(&self) {
         self.state.lock().stall = None;
+    }
+
+    /// Runs `work` as a server's timer thread or metadata thread does, which leaves all writes to jobs.
+    pub(crate) fn without_writes<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.state.lock().forbids_writes = true;
+        let result = work();
+        self.state.lock().forbids_writes = false;
+        result
     }
 
     pub(crate) fn take(&self) -> Effects {
@@ -141,16 +152,17 @@ impl Env for SimEnv {
         self.state.lock().stall.is_some_and(|(dir, _)| log_dir == Path::new(dir))
     }
 
-    fn disk_pause(&self, _log_dir: &Path) -> Duration {
-        Duration::ZERO
+    fn disk_pause(&self, log_dir: &Path) -> Duration {
+        if self.disk_stall_blocks(log_dir) { self.disk_stall(log_dir) } else { Duration::ZERO }
     }
 
     fn has_blocked_threads(&self) -> bool {
-        false
+        self.state.lock().stall.is_some()
     }
 
-    fn may_write_inline(&self, _log_dir: &Path) -> bool {
-        true
+    fn may_write_inline(&self, log_dir: &Path) -> bool {
+        let forbids_writes = self.state.lock().forbids_writes;
+        !forbids_writes && self.disk_pause(log_dir).is_zero()
     }
 
     fn give_up(&self, why: &str) {

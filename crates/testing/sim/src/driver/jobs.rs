@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_broker::jobs::{Job, JobKind, JobSequence};
+use ottla_broker::jobs::{Job, JobKind, JobQueue, JobSequence};
 use ottla_broker::observability::health::HealthIssue;
 
 use super::Simulation;
@@ -45,9 +45,13 @@ impl Simulation {
     }
 
     pub(super) fn resume_job(&mut self, id: NodeId, key: JobQueueKey) {
-        if self.threads.as_ref().is_some_and(|threads| threads.poll((id, key)))
-            && self.machines[id].running().running_jobs.remove(&key)
-        {
+        let Some(threads) = &self.threads else { return };
+        let process = self.machines[id].running();
+        let poll = || threads.poll((id, key));
+        // The publisher waits for the jobs that write in its place, so only a run with threads can forbid its writes.
+        let has_ended =
+            if key.0 == JobQueue::Metadata { process.env.without_writes(poll) } else { poll() };
+        if has_ended && process.running_jobs.remove(&key) {
             self.end_job(id, key);
         }
     }

@@ -131,10 +131,10 @@ impl Simulation {
 
     fn tick(&mut self, id: NodeId, timer: Timer) {
         let process = self.machines[id].running();
-        let next = match timer {
+        let next = process.env.without_writes(|| match timer {
             Timer::Control => process.broker.tick_control(),
             Timer::Data => process.broker.tick_data(),
-        };
+        });
         match timer {
             Timer::Control => process.env.schedule_control(next),
             Timer::Data => process.env.schedule(next),
