@@ -34,6 +34,7 @@ impl TestBroker {
         let settings = [
             ("offsets.topic.num.partitions", "2"),
             ("controller.quorum.voters", ""),
+            ("controller.quorum.bootstrap.servers", "localhost:9093"),
             ("num.partitions", "1"),
         ];
         let node = Node::start_with(&disk, &settings).unwrap();
