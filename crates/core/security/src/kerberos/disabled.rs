@@ -5,6 +5,7 @@
 
 mod error;
 mod names;
+#[expect(dead_code, reason = "only the full implementation requests tickets")]
 mod realms;
 
 use std::convert::Infallible;
