@@ -317,8 +317,11 @@ impl Log {
         if self.epochs.truncate_from_end(end) {
             self.unsynced.epochs.change();
         }
-        self.write_epochs()?;
-        self.load_producers(None)
+        match self.write_epochs() {
+            Err(error) if error.is_fatal() => Err(error),
+            // A log on a full disk is still read, so its producer state must not describe the removed records.
+            written => self.load_producers(None).and(written),
+        }
     }
 
     /// Raises the log start offset, for DeleteRecords or to follow the leader, and returns whether

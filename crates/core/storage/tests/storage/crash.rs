@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crate::common::*;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerId};
+use ottla_protocol::records::BatchOptions;
 use ottla_storage::dirs::PartitionMetadata;
 use ottla_storage::{AppendError, Disk, Log, LogSettings, SharedFlush, StorageError, is_temporary};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind, Rng, WithTopic, log_settings};
@@ -420,4 +421,17 @@ fn the_first_flush_makes_the_topic_id_durable() {
     append(&mut log, &batch(0, &["a"])).unwrap();
     flush(&mut log);
     assert_eq!(PartitionMetadata::read(&disk.crash_drop_all(), DIR.as_ref()).unwrap(), Some(id));
+}
+
+#[test]
+fn a_truncation_on_a_full_disk_forgets_the_transaction_of_the_removed_records() {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (mut log, _) = open(&disk, &config(), unclean(Offset(0))).unwrap();
+    append(&mut log, &batch(0, &["kept"])).unwrap();
+    let options = BatchOptions { transactional: true, ..idempotent(7, 0, 0) };
+    log.append_own(&build(options, 0, &["removed"]), None, LeaderEpoch(9), at(0)).unwrap();
+    assert_eq!(log.last_stable_offset(Offset(2)), Offset(1));
+    disk.set_capacity(Some(0));
+    assert!(matches!(log.truncate_to(Offset(1)), Err(StorageError::Full { .. })));
+    assert_eq!((log.log_end_offset(), log.producers().count()), (Offset(1), 0));
 }
