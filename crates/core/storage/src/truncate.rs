@@ -16,6 +16,7 @@ use crate::error::{Context, StorageError};
 use crate::index_file::TimeEntry;
 use crate::location::ext;
 use crate::log::{Active, Log};
+use crate::producers::Producers;
 use crate::read_end::ReadEnd;
 use crate::renames::{Change, NamesWork, deleted_path};
 use crate::scan::{SCAN_CHUNK, Scanner, Step};
@@ -273,10 +274,12 @@ impl Log {
             self.remove_snapshots()?;
             self.remove_segments()?;
         }
-        self.segments.push(Segment::create(&self.loc, start, &self.settings, created)?);
-        self.unsynced.dir_entries.change();
+        // A full disk may reject the new segment, and the log is still read then.
+        self.producers = Producers::default();
         self.epochs.clear();
         self.unsynced.epochs.change();
+        self.segments.push(Segment::create(&self.loc, start, &self.settings, created)?);
+        self.unsynced.dir_entries.change();
         self.unsynced.flushed = start;
         self.finish_truncation(start)
     }

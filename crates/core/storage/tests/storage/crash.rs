@@ -435,3 +435,15 @@ fn a_truncation_on_a_full_disk_forgets_the_transaction_of_the_removed_records() 
     assert!(matches!(log.truncate_to(Offset(1)), Err(StorageError::Full { .. })));
     assert_eq!((log.log_end_offset(), log.producers().count()), (Offset(1), 0));
 }
+
+#[test]
+fn a_full_truncation_that_cannot_create_its_segment_forgets_the_removed_transaction() {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (mut log, _) = open(&disk, &config(), unclean(Offset(0))).unwrap();
+    let options = BatchOptions { transactional: true, ..idempotent(7, 0, 0) };
+    log.append_own(&build(options, 0, &["removed"]), None, LeaderEpoch(9), at(0)).unwrap();
+    disk.fail(Fault::on(OpKind::Create).error(Errno::NoSpace));
+    let failed = log.truncate_fully_and_start_at(Offset(5), at(0).wall);
+    assert!(matches!(failed, Err(StorageError::Full { .. })));
+    assert_eq!((log.last_stable_offset(Offset(5)), log.producers().count()), (Offset(5), 0));
+}
