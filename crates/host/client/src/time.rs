@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use chrono::{DateTime, Datelike, NaiveDate, NaiveTime, Timelike};
+use jiff::civil::Date;
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
+use jiff::{Span, SpanRelativeTo, Timestamp};
 use regex::Regex;
 
 pub use crate::now_millis;
@@ -20,12 +23,11 @@ pub fn show_millis(millis: i64) -> String {
     if millis < 0 {
         return "-".to_owned();
     }
-    // A timestamp may exceed chrono's range of years, so count whole 400-year cycles separately.
-    let time = DateTime::from_timestamp_millis(millis % CYCLE_MS).unwrap_or_default();
+    // A timestamp may exceed jiff's range of years, so count whole 400-year cycles separately.
+    let time =
+        Offset::UTC.to_datetime(Timestamp::from_millisecond(millis % CYCLE_MS).unwrap_or_default());
     let year = i64::from(time.year()) + millis / CYCLE_MS * 400;
-    let (month, day, h, m, s) =
-        (time.month(), time.day(), time.hour(), time.minute(), time.second());
-    format!("{year:04}-{month:02}-{day:02}T{h:02}:{m:02}:{s:02}.{:03}Z", millis % 1000)
+    format!("{year:04}-{}", time.strftime("%m-%dT%H:%M:%S%.3fZ"))
 }
 
 /// Formats a duration in its two largest units, such as `1d 3h`.
@@ -68,18 +70,13 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
             ))
         };
     }
-    let (date, clock) = text.split_once(['T', ' ']).unwrap_or((text, ""));
-    let millis = parse_date(date).zip(parse_clock(clock));
-    millis.map(|(midnight, clock)| midnight + clock).ok_or_else(wrong)
+    parse_iso_time(text).ok_or_else(wrong)
 }
 
 /// Whether a number resembles a time that is not in milliseconds, such as Unix seconds or `20260131`.
 pub fn is_mistyped_time(number: i64) -> bool {
     match number {
-        19_700_101..21_000_000 => {
-            let (year, month, day) = (number / 10_000, number / 100 % 100, number % 100);
-            parse_date(&format!("{year}-{month}-{day}")).is_some()
-        }
+        19_700_101..21_000_000 => number.to_string().parse::<Date>().is_ok(),
         _ => number >= UNIX_SECONDS_MIN && !PLAUSIBLE_MS.contains(&number),
     }
 }
@@ -93,49 +90,19 @@ fn parse_age(text: &str) -> Option<i64> {
     parse_duration(duration).ok().filter(|age| *age >= 0)
 }
 
-/// Parses `YYYY-MM-DD`, from 1970 to 9999, into the epoch milliseconds of its midnight in UTC.
-fn parse_date(text: &str) -> Option<i64> {
-    let parts = text.split('-').map(|part| u16::try_from(number(part)?).ok());
-    let [year @ 1970..=9999, month, day] = parts.collect::<Option<Vec<_>>>()?[..] else {
-        return None;
-    };
-    let date = NaiveDate::from_ymd_opt(year.into(), month.into(), day.into())?;
-    Some(date.and_time(NaiveTime::MIN).and_utc().timestamp_millis())
-}
-
-/// Parses `HH:MM[:SS[.fff]][Z|±HH[:MM]]` into milliseconds since midnight UTC. Empty text is midnight.
-fn parse_clock(text: &str) -> Option<i64> {
-    if text.is_empty() {
-        return Some(0);
-    }
-    let (clock, offset) = text.find(['Z', '+', '-']).map_or((text, "Z"), |at| text.split_at(at));
-    let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
-    let mut parts = clock.split(':').map(number);
-    let (h, m, s) = (parts.next()??, parts.next()??, parts.next().unwrap_or(Some(0))?);
-    if parts.next().is_some() || h > 23 || m > 59 || s > 59 || fraction.len() > 9 {
+/// Parses a time from 1970 on. A zone's name is rejected, because Ottla has no database of zones.
+fn parse_iso_time(text: &str) -> Option<i64> {
+    let pieces = Pieces::parse(text).ok()?;
+    if pieces.time_zone_annotation().is_some() || pieces.date().year() < 1970 {
         return None;
     }
-    let ms = number(&format!("{fraction:0<3}").chars().take(3).collect::<String>())?;
-    number(fraction)?;
-    let offset = match offset.split_at_checked(1)? {
-        ("Z", "") => 0,
-        (sign, rest) => {
-            let (hours, minutes) = match rest.split_once(':') {
-                Some((hours, minutes)) => (number(hours)?, number(minutes)?),
-                None if rest.len() == 4 => (number(rest.get(..2)?)?, number(rest.get(2..)?)?),
-                None => (number(rest)?, 0),
-            };
-            if hours > 18 || minutes > 59 {
-                return None;
-            }
-            let total = hours * 60 + minutes;
-            if sign == "-" { -total } else { total }
-        }
-    };
-    Some(((h * 60 + m - offset) * 60 + s) * 1000 + ms)
+    let time = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    let offset = pieces.to_numeric_offset().unwrap_or(Offset::UTC);
+    Some(offset.to_timestamp(time).ok()?.as_millisecond())
 }
 
 /// The syntax of ISO 8601 durations in `java.time.Duration`, such as `PT1H30M`, plus weeks, which Java lacks.
+/// Unlike the standard and `jiff`, it allows a sign on each component.
 const ISO_DURATION: &str = r"(?ix)^([-+]?)P (?:([-+]?\d+)W)? (?:([-+]?\d+)D)?
     (?:T (?:([-+]?\d+)H)? (?:([-+]?\d+)M)? (?:([-+]?\d+)(?:[.,](\d{0,9}))?S)? )?$";
 
@@ -196,28 +163,16 @@ pub fn parse_duration(text: &str) -> Result<i64, String> {
              fixed length; write days, such as 180d"
         )
     };
-    let mut rest = text;
-    let mut total: i64 = 0;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(wrong)?;
-        let (count, tail) = rest.split_at(digits);
-        let letters = tail.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(tail.len());
-        let (unit, tail) = tail.split_at(letters);
-        let size = match unit {
-            "w" | "W" => 7 * DAY_MS,
-            "d" | "D" => DAY_MS,
-            "h" | "H" => 3_600_000,
-            // "M" is excluded because it could mean months.
-            "m" | "min" => 60_000,
-            "s" | "S" => 1000,
-            "ms" => 1,
-            _ => return Err(wrong()),
-        };
-        let count = number(count).ok_or_else(wrong)?;
-        total = count.checked_mul(size).and_then(|ms| total.checked_add(ms)).ok_or_else(wrong)?;
-        rest = tail;
-    }
-    if text.is_empty() { Err(wrong()) } else { Ok(total) }
+    short_duration(text).ok_or_else(wrong)
+}
+
+fn short_duration(text: &str) -> Option<i64> {
+    // `M` could mean months.
+    let text = Some(text).filter(|text| !text.contains('M'))?.to_ascii_lowercase();
+    let span: Span = text.parse().ok()?;
+    let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    let is_valid = !duration.is_negative() && duration.subsec_nanos() % 1_000_000 == 0;
+    duration.as_millis().try_into().ok().filter(|_| is_valid)
 }
 
 /// Parses the value of a timeout option; like [`parse_duration`], but rejects negative values.
@@ -255,7 +210,7 @@ mod tests {
             ("20261231184709", None),
             ("1577836800000000", None),
             ("1577836800000000000", None),
-            ("2020-01-01T00:00+20:00", None),
+            ("2020-01-01T00:00[Asia/Tokyo]", None),
             ("2021-02-29", None),
             ("2020-13-01", None),
             ("2020-01-01T24:00", None),
@@ -306,8 +261,9 @@ mod tests {
             ("P", None),
             ("1y", None),
             ("1M", None),
-            ("1h 30m", None),
-            ("1.5h", None),
+            ("1mo", None),
+            ("1h ago", None),
+            ("1.5h", Some(5_400_000)),
             ("P1M", None),
             ("P1Y", None),
             ("P2W", Some(14 * DAY_MS)),
