@@ -167,7 +167,8 @@ impl Topology {
         }
     }
 
-    fn single_node(is_transactional: bool, rng: &mut Rng) -> Self {
+    /// One node without any of the options.
+    fn plain() -> Self {
         Self {
             brokers: 1,
             controllers: 1,
@@ -176,15 +177,14 @@ impl Topology {
             is_static: false,
             is_changing: false,
             racks: 0,
-            log_dirs: rng.between(1, 3) as usize,
+            log_dirs: 1,
             has_metadata_dir: false,
             has_default_timeouts: true,
             is_3_9: false,
             partitions: 0,
             replicas: 1,
             min_isr: 1,
-            // Always fsync with transactions: a single node has no other way to keep exactly-once semantics.
-            is_synced: is_transactional || rng.chance(1, 2),
+            is_synced: false,
             allows_unclean: false,
             has_small_segments: false,
             is_self_healing: false,
@@ -203,6 +203,12 @@ impl Topology {
             mover_threads: 0,
             fetchers: 1,
         }
+    }
+
+    fn single_node(is_transactional: bool, rng: &mut Rng) -> Self {
+        let log_dirs = rng.between(1, 3) as usize;
+        // Always fsync with transactions: a single node has no other way to keep exactly-once semantics.
+        Self { log_dirs, is_synced: is_transactional || rng.chance(1, 2), ..Self::plain() }
     }
 
     fn cluster(is_3_9: bool, rng: &mut Rng) -> Self {
@@ -233,21 +239,7 @@ impl Topology {
             is_synced: rng.chance(1, 2),
             allows_unclean: rng.chance(1, 12),
             has_small_segments: rng.chance(1, 3),
-            is_self_healing: false,
-            deletes_quorum_state: false,
-            has_fast_failover: false,
-            tests_fast_failover: false,
-            tests_frozen_leader: false,
-            has_correlated_fault: false,
-            has_rejected_node: false,
-            has_recovery_timeout: false,
-            traffic: Traffic::default(),
-            edge_cases: EdgeCases::default(),
-            journal_cleanup: CleanupPolicy::Delete,
-            load: None,
-            cleaner_threads: 1,
-            mover_threads: 0,
-            fetchers: 1,
+            ..Self::plain()
         }
     }
 

@@ -230,7 +230,7 @@ fn alter_configs_keeps_the_mirror_settings() {
 
 #[test]
 fn a_mirror_adds_partitions_until_the_promotion_also_through_another_broker() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::for_coordinators(&[]);
     let id = cluster.call(2, 7, &mirror_creation("t")).topics[0].topic_id;
     let grow = |cluster: &mut Cluster, count, fields| {
         code(cluster.call(2, 3, &growth(count, fields)).results[0].error_code)

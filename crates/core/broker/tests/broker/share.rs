@@ -72,13 +72,10 @@ fn set_offset(node: &Node, start_offset: i64) {
     assert_eq!((response.error_code, response.responses[0].partitions[0].error_code), (0, 0));
 }
 
-#[test]
-fn a_group_that_was_set_ahead_of_the_log_waits_for_it() {
+fn first_fetch(topic_id: Uuid) -> m::ShareFetchRequest {
     use m::share_fetch_request::{FetchPartition, FetchTopic};
-    let (node, topic_id) = start();
-    set_offset(&node, 10);
     let partitions = vec![FetchPartition::default()];
-    let request = m::ShareFetchRequest {
+    m::ShareFetchRequest {
         group_id: Some("g".into()),
         member_id: Some("m".into()),
         max_bytes: 1 << 20,
@@ -86,7 +83,14 @@ fn a_group_that_was_set_ahead_of_the_log_waits_for_it() {
         batch_size: 10,
         topics: vec![FetchTopic { topic_id, partitions, ..Default::default() }],
         ..Default::default()
-    };
+    }
+}
+
+#[test]
+fn a_group_that_was_set_ahead_of_the_log_waits_for_it() {
+    let (node, topic_id) = start();
+    set_offset(&node, 10);
+    let request = first_fetch(topic_id);
     let response = call(&node, 1, &request);
     let found = &response.responses[0].partitions[0];
     assert_eq!((response.error_code, found.error_code), (0, 0), "{found:?}");
@@ -267,7 +271,7 @@ fn a_group_that_is_moved_back_gets_its_records_again() {
 fn a_share_fetch_is_charged_to_the_consumer_byte_rate() {
     use m::alter_client_quotas_request::{EntityData, EntryData, OpData};
     use m::produce_request::{PartitionProduceData, TopicProduceData};
-    use m::share_fetch_request::{FetchPartition, FetchTopic};
+
     let (node, topic_id) = start();
     let entity = EntityData { entity_type: "user".into(), entity_name: None, ..Default::default() };
     let op = OpData { key: "consumer_byte_rate".into(), value: 100.0, ..Default::default() };
@@ -283,16 +287,7 @@ fn a_share_fetch_is_charged_to_the_consumer_byte_rate() {
     call(&node, 9, &m::ProduceRequest { acks: 1, topic_data: vec![topic], ..Default::default() });
     set_offset(&node, 0);
 
-    let partitions = vec![FetchPartition::default()];
-    let request = m::ShareFetchRequest {
-        group_id: Some("g".into()),
-        member_id: Some("m".into()),
-        max_bytes: 1 << 20,
-        max_records: 10,
-        batch_size: 10,
-        topics: vec![FetchTopic { topic_id, partitions, ..Default::default() }],
-        ..Default::default()
-    };
+    let request = first_fetch(topic_id);
     let mut client = node.connect();
     let response = client.call(&node, 1, &request);
     assert_eq!(response.responses[0].partitions[0].acquired_records.len(), 1);

@@ -515,9 +515,9 @@ fn transaction_version_1_keeps_the_epoch() {
     }
 }
 
-fn commit_offset(node: &Node, producer: Producer, version: i16) -> ErrorCode {
+fn offset_commit(producer: &Producer, committed_offset: i64) -> m::TxnOffsetCommitRequest {
     let partition = m::txn_offset_commit_request::TxnOffsetCommitRequestPartition {
-        committed_offset: 5,
+        committed_offset,
         ..Default::default()
     };
     let topic = m::txn_offset_commit_request::TxnOffsetCommitRequestTopic {
@@ -525,7 +525,7 @@ fn commit_offset(node: &Node, producer: Producer, version: i16) -> ErrorCode {
         partitions: vec![partition],
         ..Default::default()
     };
-    let request = m::TxnOffsetCommitRequest {
+    m::TxnOffsetCommitRequest {
         transactional_id: producer.transactional_id.into(),
         group_id: GROUP.into(),
         producer_id: producer.id,
@@ -533,8 +533,11 @@ fn commit_offset(node: &Node, producer: Producer, version: i16) -> ErrorCode {
         generation_id_or_member_epoch: -1,
         topics: vec![topic],
         ..Default::default()
-    };
-    code(call(node, version, &request).topics[0].partitions[0].error_code)
+    }
+}
+
+fn commit_offset(node: &Node, producer: Producer, version: i16) -> ErrorCode {
+    code(call(node, version, &offset_commit(&producer, 5)).topics[0].partitions[0].error_code)
 }
 
 /// Returns the error and offset of an OffsetFetch with `require_stable`.

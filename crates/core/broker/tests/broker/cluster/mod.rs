@@ -22,7 +22,7 @@ mod unreadable;
 
 use std::path::Path;
 
-use ottla_broker::{Call, CallError, ListenerKind, Stage, TrafficClass};
+use ottla_broker::{Call, CallError, Channel, Listener, ListenerKind, Stage, TrafficClass};
 use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::ids::{BrokerId, Offset, PartitionIndex};
 use ottla_protocol::messages::alter_partition_reassignments_request::{
@@ -55,12 +55,29 @@ use ottla_protocol::{ApiKey, ErrorCode, Records, ids::Timestamp, messages as m};
 use ottla_raft::{Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter, VoterSet};
 use ottla_storage::Disk;
 use ottla_test_node::node::{
-    Client, Node, directory_of, formatted, formatted_for, formatted_to_change,
+    Client, Node, add_directory, directory_of, formatted, formatted_for, formatted_to_change,
 };
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
+/// A connection between two nodes, by their ids. It carries one request at a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Link {
+    pub(crate) from: i32,
+    pub(crate) to: i32,
+    pub(crate) line: TrafficClass,
+    pub(crate) channel: Channel,
+}
+
+impl Link {
+    fn of(from: i32, call: &Call) -> Self {
+        let to = (i32::from(call.to.port) - PORTS) / 10;
+        Self { from, to, line: call.line, channel: call.channel }
+    }
+}
+
 /// A request on its way, or waiting for its answer.
 struct Carried {
+    link: Link,
     from: usize,
     to: usize,
     client: Client,
@@ -68,14 +85,24 @@ struct Carried {
 }
 
 /// Nodes by index; node 1 is at 0. One that is down is absent.
-struct Cluster {
+pub(crate) struct Cluster {
     nodes: Vec<Option<Node>>,
     /// The voters are in the metadata log, and controllers join by themselves.
     changes: bool,
     /// How many of them are controllers.
     controllers: i32,
     disks: Vec<MemDisk>,
+    /// The requests that wait for their link.
+    queued: Vec<(Link, Call)>,
     carried: Vec<Carried>,
+    /// Selects the links that deliver nothing for now.
+    pub(crate) stalled: fn(Link) -> bool,
+    /// Selects the links whose requests fail.
+    pub(crate) broken: fn(Link) -> bool,
+    /// The principal of each link's sender.
+    pub(crate) principal: &'static str,
+    /// The number of requests sent on [`TrafficClass::Transactions`].
+    pub(crate) coordinator_requests: usize,
     /// Those that were answered: their connections stay open.
     answered: Vec<Carried>,
     /// Nodes that neither do nor say anything, by index.
@@ -94,6 +121,8 @@ fn is_api(call: &Call, key: ApiKey) -> bool {
     call.frame[4..6] == key.key().to_be_bytes()
 }
 
+/// The setting that gives every node a second log directory.
+pub(crate) const TWO_DIRECTORIES: (&str, &str) = ("log.dirs", "/data,/more");
 const PORTS: i32 = 9000;
 const OFFSETS: &str = "__consumer_offsets";
 
@@ -147,6 +176,19 @@ impl Cluster {
         cluster
     }
 
+    /// Four brokers with these further settings.
+    pub(crate) fn start_with(more: &[(&'static str, &'static str)]) -> Self {
+        let mut cluster = Self::stopped(4, 1);
+        for id in 1..=4 {
+            if more.contains(&TWO_DIRECTORIES) {
+                add_directory(&cluster.disks[id as usize - 1], id, "/more");
+            }
+            cluster.overrides.extend(more.iter().map(|(key, value)| (id, *key, *value)));
+            cluster.start_node(id);
+        }
+        cluster
+    }
+
     /// Nodes that are controllers and brokers.
     fn start_quorum(nodes: i32) -> Self {
         let mut cluster = Self::stopped(nodes, nodes);
@@ -163,7 +205,12 @@ impl Cluster {
             changes: false,
             controllers,
             disks,
+            queued: Vec::new(),
             carried: Vec::new(),
+            stalled: |_| false,
+            broken: |_| false,
+            principal: ottla_broker::ANONYMOUS,
+            coordinator_requests: 0,
             answered: Vec::new(),
             silent: Vec::new(),
             unheard: Vec::new(),
@@ -268,9 +315,10 @@ impl Cluster {
     }
 
     /// The process is gone; what it had not synced stays in the page cache.
-    fn kill(&mut self, id: i32) {
+    pub(crate) fn kill(&mut self, id: i32) {
         let at = id as usize - 1;
         self.nodes[at] = None;
+        self.queued.retain(|(link, _)| link.from != id);
         self.close_connections_from(id);
         self.answered.retain(|carried| carried.to != at);
         let lost: Vec<_> = self.carried.extract_if(.., |carried| carried.to == at).collect();
@@ -293,7 +341,7 @@ impl Cluster {
         }
     }
 
-    fn node(&self, id: i32) -> &Node {
+    pub(crate) fn node(&self, id: i32) -> &Node {
         self.nodes[id as usize - 1].as_ref().unwrap()
     }
 
@@ -308,15 +356,13 @@ impl Cluster {
         panic!("after 30 s the cluster is not {what}");
     }
 
-    fn step(&mut self, millis: i64) {
+    pub(crate) fn step(&mut self, millis: i64) {
         for (at, node) in self.nodes.iter().enumerate() {
             if let Some(node) = node.as_ref().filter(|_| !self.silent.contains(&at)) {
                 node.pass(millis);
             }
         }
-        for _ in 0..20 {
-            self.carry();
-        }
+        (0..20).for_each(|_| self.carry());
     }
 
     fn carry(&mut self) {
@@ -331,43 +377,71 @@ impl Cluster {
                     self.held.push((from as i32 + 1, call));
                     continue;
                 }
-                let to = (i32::from(call.to.port) - PORTS) / 10 - 1;
-                let Some(target) = &self.nodes[to as usize] else {
-                    call.complete(
-                        &node.broker,
-                        Err(CallError::Refused("connection refused".to_owned())),
-                    );
-                    continue;
-                };
-                if self.silent.contains(&(to as usize)) {
-                    self.unheard.push(call);
-                    continue;
-                }
-                let is_controller = call.to.port % 10 == 1;
-                let mut client = if is_controller {
-                    target.connect_to("CONTROLLER", ListenerKind::Controller, call.to.port)
-                } else {
-                    target.connect_to("PLAINTEXT", ListenerKind::Broker, call.to.port)
-                };
-                client.send(target, call.frame.slice(4..));
-                self.carried.push(Carried { from, to: to as usize, client, call: Some(call) });
+                self.coordinator_requests += usize::from(call.line == TrafficClass::Transactions);
+                self.queued.push((Link::of(from as i32 + 1, &call), call));
             }
         }
-        let is_heard = |carried: &&mut Carried| !self.silent.contains(&carried.to);
+        for (link, call) in std::mem::take(&mut self.queued) {
+            self.transmit(link, call);
+        }
+        let is_heard =
+            |it: &&mut Carried| !self.silent.contains(&it.to) && !(self.stalled)(it.link);
         for carried in self.carried.iter_mut().filter(is_heard) {
             let target = self.nodes[carried.to].as_ref().unwrap();
             carried.client.settle(target);
-            if let Some(response) = carried.client.response() {
-                let broker = &self.nodes[carried.from].as_ref().unwrap().broker;
-                carried.call.take().unwrap().complete(broker, Ok(response.slice(4..)));
+            let result = if (self.broken)(carried.link) {
+                Err(CallError::NoAnswer("connection lost".to_owned()))
+            } else if let Some(response) = carried.client.response() {
+                Ok(response.slice(4..))
             } else if let Some(reason) = carried.client.connection.should_close() {
-                let error = CallError::NoAnswer(reason.to_owned());
-                let broker = &self.nodes[carried.from].as_ref().unwrap().broker;
-                carried.call.take().unwrap().complete(broker, Err(error));
-            }
+                Err(CallError::NoAnswer(reason.to_owned()))
+            } else {
+                continue;
+            };
+            let broker = &self.nodes[carried.from].as_ref().unwrap().broker;
+            carried.call.take().unwrap().complete(broker, result);
         }
         let done = |carried: &mut Carried| carried.call.is_none();
         self.answered.extend(self.carried.extract_if(.., done));
+    }
+
+    /// Passes a request to its node, fails it, or lets it wait for its link.
+    fn transmit(&mut self, link: Link, call: Call) {
+        let (from, to) = (link.from as usize - 1, link.to as usize - 1);
+        let sender = &self.node(link.from).broker;
+        let Some(target) = &self.nodes[to] else {
+            return call.complete(sender, Err(CallError::Refused("connection refused".to_owned())));
+        };
+        if self.silent.contains(&to) {
+            return self.unheard.push(call);
+        }
+        if (self.stalled)(link) || self.carried.iter().any(|carried| carried.link == link) {
+            return self.queued.push((link, call));
+        }
+        if (self.broken)(link) {
+            return call.complete(sender, Err(CallError::NoAnswer("connection lost".to_owned())));
+        }
+        let (name, kind) = match call.to.port % 10 {
+            1 => ("CONTROLLER".to_owned(), ListenerKind::Controller),
+            _ => ("PLAINTEXT".to_owned(), ListenerKind::Broker),
+        };
+        let listener = Listener {
+            name,
+            kind,
+            advertised: None,
+            port: call.to.port,
+            gateway: None,
+            sasl: None,
+        };
+        let mut client = target.connect_as(self.principal, listener);
+        client.send(target, call.frame.slice(4..));
+        self.carried.push(Carried { link, from, to, client, call: Some(call) });
+    }
+
+    /// Counts the incomplete requests on the links that `selects` accepts.
+    pub(crate) fn outstanding(&self, selects: fn(Link) -> bool) -> usize {
+        let queued = self.queued.iter().map(|(link, _)| *link);
+        queued.chain(self.carried.iter().map(|it| it.link)).filter(|link| selects(*link)).count()
     }
 
     /// Creates a topic of one partition with replicas on these brokers, the first one leading.
@@ -535,7 +609,7 @@ impl Cluster {
         image.topic(topic).unwrap().partition(PartitionIndex(0)).unwrap().leader.0
     }
 
-    fn log_end(&self, id: i32, topic: &str) -> Offset {
+    pub(crate) fn log_end(&self, id: i32, topic: &str) -> Offset {
         self.replica(id, topic).log_end_offset()
     }
 
@@ -548,7 +622,15 @@ impl Cluster {
 
 /// One record, with acks=all.
 fn produce_request(topic: &str, value: &str) -> ProduceRequest {
-    let mut batch = BatchBuilder::new(BatchOptions::default());
+    produce_request_with(topic, value, BatchOptions::default())
+}
+
+pub(crate) fn produce_request_with(
+    topic: &str,
+    value: &str,
+    options: BatchOptions,
+) -> ProduceRequest {
+    let mut batch = BatchBuilder::new(options);
     batch.append(Timestamp(1_700_000_000_000), None, Some(value.as_bytes())).unwrap();
     let data = PartitionProduceData {
         index: 0,

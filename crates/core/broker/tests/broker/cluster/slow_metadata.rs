@@ -5,12 +5,7 @@ use super::*;
 /// Delivers the held requests to their controllers.
 fn deliver_held(cluster: &mut Cluster) {
     for (from, call) in std::mem::take(&mut cluster.held) {
-        let to = (i32::from(call.to.port) - PORTS) / 10;
-        let target = cluster.node(to);
-        let mut client = target.connect_to("CONTROLLER", ListenerKind::Controller, call.to.port);
-        client.send(target, call.frame.slice(4..));
-        let (from, to) = (from as usize - 1, to as usize - 1);
-        cluster.carried.push(Carried { from, to, client, call: Some(call) });
+        cluster.transmit(Link::of(from, &call), call);
     }
 }
 

@@ -35,20 +35,20 @@ fn configure(cluster: &mut Cluster, (resource_type, name): (i8, &str), key: &str
 }
 
 fn create_dead_letter_topic(cluster: &mut Cluster, name: &str, replicas: &[i32]) {
-    cluster.create(name, replicas);
+    cluster.create_replicated(name, replicas);
     configure(cluster, (TOPIC, name), "errors.deadletterqueue.group.enable", "true");
 }
 
 fn start(replicas: &[i32]) -> Cluster {
-    prepare(Cluster::start(), 1, replicas)
+    prepare(Cluster::for_coordinators(&[]), 1, replicas)
 }
 
 /// Each record of topic `t` has its offset as its value. Only the first has no key.
 fn prepare(mut cluster: Cluster, source_leader: i32, replicas: &[i32]) -> Cluster {
     for topic in [OFFSETS_TOPIC, "__share_group_state"] {
-        cluster.create(topic, &[1]);
+        cluster.create_replicated(topic, &[1]);
     }
-    cluster.create("t", &[source_leader]);
+    cluster.create_replicated("t", &[source_leader]);
     create_dead_letter_topic(&mut cluster, DLQ, replicas);
     for first in (0..RECORDS).step_by(10) {
         let mut batch = BatchBuilder::new(BatchOptions::default());
@@ -193,7 +193,7 @@ fn scattered_rejections_form_one_batch_and_are_archived_when_it_is_replicated() 
 #[test]
 fn dead_letters_for_a_paused_directory_delay_none_for_another_directory_of_that_broker() {
     for leader in [2, 1] {
-        let mut cluster = prepare(Cluster::start_with(&[TWO_DIRECTORIES]), 1, &[leader]);
+        let mut cluster = prepare(Cluster::for_coordinators(&[TWO_DIRECTORIES]), 1, &[leader]);
         let replica = |cluster: &Cluster, topic: &str| {
             let broker = &cluster.node(leader).broker;
             broker.partitions.get(broker.image().topic(topic).unwrap().id, 0).unwrap()
@@ -219,8 +219,9 @@ fn dead_letters_for_a_paused_directory_delay_none_for_another_directory_of_that_
         cluster.pass(100);
         healthy.acknowledge(&mut cluster, 0, &[REJECT; RECORDS as usize]);
         cluster.pass(100);
-        let ends =
-            |cluster: &Cluster| [paused_topic, healthy_topic].map(|it| cluster.log_end(leader, it));
+        let ends = |cluster: &Cluster| {
+            [paused_topic, healthy_topic].map(|it| cluster.log_end(leader, it).0)
+        };
         assert_eq!(ends(&cluster), [0, RECORDS], "leader {leader}");
         cluster.node(leader).world.set_paused_dir(None);
         cluster.stalled = |_| false;
@@ -261,7 +262,7 @@ fn dead_letters_outlast_an_outage_unless_the_group_gives_them_up() {
 fn a_local_write_that_is_never_replicated_times_out() {
     let mut cluster = start(&[1, 3]);
     let mut member = Member::new(&mut cluster, "g", DLQ);
-    cluster.kill(3);
+    cluster.broken = |link| link.from == 3 || link.to == 3;
     member.reject_each(&mut cluster);
     cluster.pass(55_000);
     assert!(is_reported(&cluster, "min.insync.replicas"));
@@ -314,7 +315,7 @@ fn a_topic_that_the_controller_rejects_does_not_hold_back_the_group() {
         "true",
     );
     // The two names collide.
-    cluster.create("dlq.a_b", &[2]);
+    cluster.create_replicated("dlq.a_b", &[2]);
     let mut members = ["a", "b"].map(|group| Member::new(&mut cluster, group, "dlq.a.b"));
     members.iter_mut().for_each(|member| member.reject_each(&mut cluster));
     cluster.pass(1000);
@@ -394,7 +395,7 @@ fn denied_dead_letters_are_kept_until_each_missing_acl_is_granted() {
     const WRITE: i8 = 4;
     const CREATE: i8 = 5;
     const CLUSTER_ACTION: i8 = 9;
-    let cluster = Cluster::start_with(&[
+    let cluster = Cluster::for_coordinators(&[
         ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
         ("super.users", "User:ANONYMOUS"),
         ("errors.deadletterqueue.auto.create.topics.enable", "true"),
@@ -402,7 +403,7 @@ fn denied_dead_letters_are_kept_until_each_missing_acl_is_granted() {
     let mut cluster = prepare(cluster, 2, &[3]);
     grant(&mut cluster, CLUSTER_ACTION, (4, "kafka-cluster"));
     cluster.pass(100);
-    cluster.principal = |_| "User:broker";
+    cluster.principal = "User:broker";
     let mut members = [("a", DLQ), ("b", "dlq.new")]
         .map(|(group, topic)| Member::new(&mut cluster, group, topic));
     for member in &mut members {

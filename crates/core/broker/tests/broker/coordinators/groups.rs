@@ -8,9 +8,9 @@ use ottla_protocol::messages as m;
 use crate::coordinators::cluster::{Cluster, code};
 
 fn start() -> Cluster {
-    let mut cluster = Cluster::start();
-    cluster.create(OFFSETS_TOPIC, &[2, 3]);
-    cluster.create("t", &[1]);
+    let mut cluster = Cluster::for_coordinators(&[]);
+    cluster.create_replicated(OFFSETS_TOPIC, &[2, 3]);
+    cluster.create_replicated("t", &[1]);
     assert_eq!(cluster.call(2, 8, &commit(5)).topics[0].partitions[0].error_code, 0);
     cluster
 }
@@ -58,7 +58,7 @@ fn a_commit_below_min_isr_is_rejected_without_an_append() {
     cluster.pass(4000);
     let error = cluster.call(2, 8, &commit(9)).topics[0].partitions[0].error_code;
     assert_eq!(code(error), ErrorCode::CoordinatorNotAvailable);
-    assert_eq!(cluster.log_end(2, OFFSETS_TOPIC), 1);
+    assert_eq!(cluster.log_end(2, OFFSETS_TOPIC).0, 1);
     assert_eq!(offset(&cluster.call(2, 7, &fetch(true))), 5);
 }
 

@@ -26,10 +26,10 @@ fn delete_offsets() -> m::DeleteShareGroupOffsetsRequest {
 }
 
 fn start() -> Cluster {
-    let mut cluster = Cluster::start();
-    cluster.create("__share_group_state", &[SHARE_COORDINATOR]);
-    cluster.create(OFFSETS_TOPIC, &[COORDINATOR, SUCCESSOR, 1]);
-    cluster.create("t", &[1]);
+    let mut cluster = Cluster::for_coordinators(&[]);
+    cluster.create_replicated("__share_group_state", &[SHARE_COORDINATOR]);
+    cluster.create_replicated(OFFSETS_TOPIC, &[COORDINATOR, SUCCESSOR, 1]);
+    cluster.create_replicated("t", &[1]);
     assert_eq!(cluster.call(COORDINATOR, 0, &alter_offsets("g")).error_code, 0);
     cluster
 }
@@ -112,8 +112,8 @@ fn a_completed_deletion_does_not_delay_the_next_member() {
 fn no_partition_restarts_at_offset_zero_after_a_deletion_that_failed_in_part() {
     use m::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
     use m::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as Group;
-    let mut cluster = Cluster::start();
-    cluster.create(OFFSETS_TOPIC, &[COORDINATOR]);
+    let mut cluster = Cluster::for_coordinators(&[]);
+    cluster.create_replicated(OFFSETS_TOPIC, &[COORDINATOR]);
     for (name, leaders) in [("__share_group_state", &[1, SHARE_COORDINATOR][..]), ("t", &[1; 4])] {
         let assignments = Vec::from_iter((0..).zip(leaders).map(|(partition_index, id)| {
             CreatableReplicaAssignment {

@@ -63,8 +63,8 @@ fn added_partitions_take_effect_at_the_next_start() {
 
 #[test]
 fn running_brokers_keep_naming_the_same_coordinator() {
-    let mut cluster = Cluster::start();
-    cluster.create(OFFSETS_TOPIC, &[2]);
+    let mut cluster = Cluster::for_coordinators(&[]);
+    cluster.create_replicated(OFFSETS_TOPIC, &[2]);
     assert_eq!(cluster.call(1, 3, &add_partitions(&[OFFSETS_TOPIC])).results[0].error_code, 0);
     cluster.pass(1000);
     let coordinator_keys = (0..10).map(|group| group.to_string().into()).collect();

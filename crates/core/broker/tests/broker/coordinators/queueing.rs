@@ -11,9 +11,9 @@ use super::shares::{accept, error, start};
 #[test]
 fn concurrent_lag_lookups_share_their_requests() {
     use m::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as Group;
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::for_coordinators(&[]);
     for (topic, leader) in [(OFFSETS_TOPIC, 1), ("__share_group_state", 1), ("t", 2)] {
-        cluster.create(topic, &[leader]);
+        cluster.create_replicated(topic, &[leader]);
     }
     cluster.call(1, 0, &alter_offsets("g"));
     let groups = vec![Group { group_id: "g".into(), topics: None, ..Default::default() }];
@@ -39,7 +39,7 @@ fn a_share_state_write_does_not_expire_behind_one_that_succeeds() {
 
 #[test]
 fn a_forwarded_request_is_not_sent_after_its_client_was_disconnected() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::for_coordinators(&[]);
     let create = |cluster: &Cluster, name: &str| {
         let topics = vec![m::create_topics_request::CreatableTopic {
             name: name.into(),
@@ -68,7 +68,7 @@ fn a_forwarded_request_is_not_sent_after_its_client_was_disconnected() {
 
 #[test]
 fn the_next_block_of_producer_ids_arrives_before_it_is_needed() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::for_coordinators(&[]);
     let request = m::InitProducerIdRequest { transactional_id: None, ..Default::default() };
     for expected in 0..1100 {
         if expected == 950 {

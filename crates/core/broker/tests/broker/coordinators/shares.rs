@@ -18,8 +18,8 @@ pub(super) fn topic_id(cluster: &Cluster) -> Uuid {
 
 fn create_group(cluster: &mut Cluster) {
     use m::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic as Topic;
-    cluster.create(OFFSETS_TOPIC, &[1]);
-    cluster.create("t", &[1]);
+    cluster.create_replicated(OFFSETS_TOPIC, &[1]);
+    cluster.create_replicated("t", &[1]);
     let partitions = vec![Default::default()];
     let topics = vec![Topic { topic_name: "t".into(), partitions, ..Default::default() }];
     let request =
@@ -31,8 +31,8 @@ fn create_group(cluster: &mut Cluster) {
 
 /// A member has acquired all records.
 pub(super) fn start() -> Cluster {
-    let mut cluster = Cluster::start();
-    cluster.create("__share_group_state", &[2, 3, 4]);
+    let mut cluster = Cluster::for_coordinators(&[]);
+    cluster.create_replicated("__share_group_state", &[2, 3, 4]);
     create_group(&mut cluster);
     for _ in 0..RECORDS {
         cluster.call(1, 9, &produce_request("t", BatchOptions::default()));
@@ -92,7 +92,7 @@ fn lag(cluster: &mut Cluster) -> i64 {
 
 #[test]
 fn altering_offsets_waits_for_the_creation_of_the_state_topic() {
-    create_group(&mut Cluster::start());
+    create_group(&mut Cluster::for_coordinators(&[]));
 }
 
 #[test]
@@ -157,10 +157,10 @@ fn a_late_fenced_initialization_does_not_delete_the_state() {
 
 #[test]
 fn a_new_group_replaces_the_state_of_an_earlier_one() {
-    let mut cluster = Cluster::start();
-    cluster.create("__share_group_state", &[2]);
-    cluster.create(OFFSETS_TOPIC, &[1]);
-    cluster.create("t", &[1]);
+    let mut cluster = Cluster::for_coordinators(&[]);
+    cluster.create_replicated("__share_group_state", &[2]);
+    cluster.create_replicated(OFFSETS_TOPIC, &[1]);
+    cluster.create_replicated("t", &[1]);
     initialize(&mut cluster, 1500, 7);
     let join = m::ShareGroupHeartbeatRequest {
         group_id: "g".into(),
@@ -223,9 +223,9 @@ fn a_failed_deletion_is_not_retried_behind_the_state_of_a_new_group() {
 #[test]
 fn lag_comes_from_the_leader_and_is_unknown_without_it() {
     use m::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic as Topic;
-    let mut cluster = Cluster::start();
-    cluster.create(OFFSETS_TOPIC, &[1]);
-    cluster.create("t", &[3]);
+    let mut cluster = Cluster::for_coordinators(&[]);
+    cluster.create_replicated(OFFSETS_TOPIC, &[1]);
+    cluster.create_replicated("t", &[3]);
     let partitions = vec![Default::default()];
     let topics = vec![Topic { topic_name: "t".into(), partitions, ..Default::default() }];
     let request =
@@ -262,9 +262,9 @@ fn fetch(cluster: &mut Cluster, share_session_epoch: i32) -> Option<i64> {
 
 #[test]
 fn a_failed_first_write_does_not_skip_unacknowledged_records() {
-    let mut cluster = Cluster::start();
-    cluster.create("__share_group_state", &[2]);
-    cluster.create("t", &[1]);
+    let mut cluster = Cluster::for_coordinators(&[]);
+    cluster.create_replicated("__share_group_state", &[2]);
+    cluster.create_replicated("t", &[1]);
     initialize(&mut cluster, 2, -1);
     assert_eq!(fetch(&mut cluster, 0), None);
     for _ in 0..RECORDS {

@@ -13,10 +13,10 @@ use crate::coordinators::cluster::{Cluster, Sent, TWO_DIRECTORIES, code, produce
 const TIMEOUT_MS: i32 = 8000;
 
 fn start() -> Cluster {
-    let mut cluster = Cluster::start();
-    cluster.create(TRANSACTIONS_TOPIC, &[2, 1, 3]);
-    cluster.create("healthy", &[3, 1]);
-    cluster.create("weak", &[3, 4]);
+    let mut cluster = Cluster::for_coordinators(&[]);
+    cluster.create_replicated(TRANSACTIONS_TOPIC, &[2, 1, 3]);
+    cluster.create_replicated("healthy", &[3, 1]);
+    cluster.create_replicated("weak", &[3, 4]);
     cluster
 }
 
@@ -130,15 +130,15 @@ fn markers_that_wait_for_replication_do_not_block_other_partitions() {
     cluster.stalled = |_| false;
     cluster.pass(200);
     assert_eq!(completed(&cluster), 21);
-    assert_eq!(cluster.log_end(3, "weak"), 40, "no marker was sent twice");
+    assert_eq!(cluster.log_end(3, "weak").0, 40, "no marker was sent twice");
 }
 
 #[test]
 fn markers_that_wait_for_a_paused_directory_leave_connections_for_the_other_directory() {
-    let mut cluster = Cluster::start_with(&[TWO_DIRECTORIES]);
-    cluster.create(TRANSACTIONS_TOPIC, &[2]);
+    let mut cluster = Cluster::for_coordinators(&[TWO_DIRECTORIES]);
+    cluster.create_replicated(TRANSACTIONS_TOPIC, &[2]);
     let topics = ["a", "b", "c", "d"];
-    topics.iter().for_each(|topic| cluster.create(topic, &[3]));
+    topics.iter().for_each(|topic| cluster.create_replicated(topic, &[3]));
     cluster.pass(1000);
     let broker = &cluster.node(3).broker;
     let is_paused = |topic: &&str| {
@@ -161,13 +161,13 @@ fn markers_that_wait_for_a_paused_directory_leave_connections_for_the_other_dire
 
 #[test]
 fn markers_that_wait_for_one_follower_in_many_isrs_leave_a_connection_for_another_isr() {
-    let mut cluster = Cluster::start();
-    cluster.create(TRANSACTIONS_TOPIC, &[2]);
-    cluster.create("healthy", &[3, 1]);
+    let mut cluster = Cluster::for_coordinators(&[]);
+    cluster.create_replicated(TRANSACTIONS_TOPIC, &[2]);
+    cluster.create_replicated("healthy", &[3, 1]);
     let mut topics = Vec::new();
     for replicas in [&[3, 4][..], &[3, 4, 1], &[3, 4, 2], &[3, 4, 1, 2]].repeat(4) {
         let topic = format!("weak{}", topics.len());
-        cluster.create(&topic, replicas);
+        cluster.create_replicated(&topic, replicas);
         topics.push(topic);
     }
     topics.push("healthy".to_owned());
@@ -184,10 +184,10 @@ fn markers_that_wait_for_one_follower_in_many_isrs_leave_a_connection_for_anothe
 
 #[test]
 fn the_markers_of_the_coordinators_own_partitions_complete_with_their_own_commit() {
-    let mut cluster = Cluster::start();
-    cluster.create(TRANSACTIONS_TOPIC, &[2, 1, 3]);
-    cluster.create("healthy", &[2, 1]);
-    cluster.create("weak", &[2, 4]);
+    let mut cluster = Cluster::for_coordinators(&[]);
+    cluster.create_replicated(TRANSACTIONS_TOPIC, &[2, 1, 3]);
+    cluster.create_replicated("healthy", &[2, 1]);
+    cluster.create_replicated("weak", &[2, 4]);
     let topics = ["weak", "healthy"].repeat(5).into_iter().enumerate();
     let producers: Vec<_> =
         topics.map(|(n, topic)| Producer::begin(&mut cluster, n, topic)).collect();
@@ -198,7 +198,7 @@ fn the_markers_of_the_coordinators_own_partitions_complete_with_their_own_commit
     cluster.stalled = |_| false;
     cluster.pass(200);
     assert_eq!(completed(&cluster), 10);
-    assert_eq!(cluster.log_end(2, "weak"), 10, "no marker was written twice");
+    assert_eq!(cluster.log_end(2, "weak").0, 10, "no marker was written twice");
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn markers_fail_as_soon_as_the_partition_is_below_min_isr() {
     assert_eq!(marked(&cluster.receive(appended)), ErrorCode::NotEnoughReplicasAfterAppend);
     let rejected = producer.write_marker(&cluster, "weak");
     assert_eq!(marked(&cluster.receive(rejected)), ErrorCode::NotEnoughReplicas);
-    assert_eq!(cluster.log_end(3, "weak"), 2);
+    assert_eq!(cluster.log_end(3, "weak").0, 2);
 }
 
 #[test]

@@ -57,24 +57,7 @@ impl Numbered {
 
     /// Returns false if the broker closes the connection instead of responding.
     fn commit_offset(&mut self, node: &Node, producer: &Producer, committed_offset: i64) -> bool {
-        let partition = m::txn_offset_commit_request::TxnOffsetCommitRequestPartition {
-            committed_offset,
-            ..Default::default()
-        };
-        let topic = m::txn_offset_commit_request::TxnOffsetCommitRequestTopic {
-            name: TOPIC.into(),
-            partitions: vec![partition],
-            ..Default::default()
-        };
-        let request = m::TxnOffsetCommitRequest {
-            transactional_id: producer.transactional_id.into(),
-            group_id: GROUP.into(),
-            producer_id: producer.id,
-            producer_epoch: producer.epoch,
-            generation_id_or_member_epoch: -1,
-            topics: vec![topic],
-            ..Default::default()
-        };
+        let request = offset_commit(producer, committed_offset);
         let Some(response) = self.call(node, 3, &request) else { return false };
         assert_eq!(response.topics[0].partitions[0].error_code, 0);
         true

@@ -2,25 +2,17 @@
 //! leader.
 
 use bytes::Bytes;
-use bytestring::ByteString;
-use ottla_protocol::ErrorCode;
-use ottla_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use ottla_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use ottla_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
-use ottla_protocol::messages::{
-    HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest, SyncGroupRequest,
-};
+use ottla_protocol::messages::{LeaveGroupRequest, OffsetCommitRequest};
 
-use super::{find_coordinator, is_coordinator_found};
-use crate::clients::{Client, Connections, Context, LateDelivery, check_retriable};
+use super::find_coordinator;
+use super::membership::{Membership, State};
+use crate::clients::{Client, Connections, Context, LateDelivery};
 use crate::model::{GROUPS, STABLE};
 use crate::violation::ViolationKind;
 
-const JOIN: i16 = 9;
-const SYNC: i16 = 5;
-const HEARTBEAT: i16 = 4;
 const LEAVE: i16 = 3;
 const COMMIT: i16 = 9;
 const GROUP: &str = "members";
@@ -28,21 +20,8 @@ const GROUP: &str = "members";
 pub(crate) struct ClassicMember {
     index: usize,
     connections: Connections,
-    state: State,
-    id: ByteString,
-    generation: i32,
-    /// The members of the generation; empty unless this member is its leader.
-    members: Vec<ByteString>,
-    is_leader: bool,
+    member: Membership,
     in_flight: Option<Pending>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
-    NoCoordinator,
-    Unjoined,
-    Joined,
-    Stable,
 }
 
 enum Pending {
@@ -59,64 +38,14 @@ impl ClassicMember {
         Self {
             index,
             connections: Connections::default(),
-            state: State::NoCoordinator,
-            id: ByteString::default(),
-            generation: -1,
-            members: Vec::new(),
-            is_leader: false,
+            member: Membership::new(GROUP),
             in_flight: None,
         }
     }
 
-    fn join(&mut self, cx: &mut Context<'_>) {
-        cx.model.assignments.joining.entry(self.index).or_insert(cx.now);
-        let protocol = JoinGroupRequestProtocol { name: "range".into(), ..Default::default() };
-        let request = JoinGroupRequest {
-            group_id: GROUP.into(),
-            session_timeout_ms: 2000,
-            rebalance_timeout_ms: 1500,
-            member_id: self.id.clone(),
-            protocol_type: "consumer".into(),
-            protocols: vec![protocol],
-            ..Default::default()
-        };
-        self.connections.send(cx, JOIN, &request);
-        self.in_flight = Some(Pending::Join);
-    }
-
-    fn sync(&mut self, cx: &mut Context<'_>) {
-        let assign = |(part, member): (u8, &ByteString)| SyncGroupRequestAssignment {
-            member_id: member.clone(),
-            assignment: Bytes::copy_from_slice(&[part]),
-            ..Default::default()
-        };
-        let request = SyncGroupRequest {
-            group_id: GROUP.into(),
-            generation_id: self.generation,
-            member_id: self.id.clone(),
-            protocol_type: Some("consumer".into()),
-            protocol_name: Some("range".into()),
-            assignments: (0..).zip(&self.members).map(assign).collect(),
-            ..Default::default()
-        };
-        self.connections.send(cx, SYNC, &request);
-        self.in_flight = Some(Pending::Sync);
-    }
-
-    fn heartbeat(&mut self, cx: &mut Context<'_>) {
-        let request = HeartbeatRequest {
-            group_id: GROUP.into(),
-            generation_id: self.generation,
-            member_id: self.id.clone(),
-            ..Default::default()
-        };
-        self.connections.send(cx, HEARTBEAT, &request);
-        self.in_flight = Some(Pending::Heartbeat);
-    }
-
     fn leave(&mut self, cx: &mut Context<'_>) {
         let member = ottla_protocol::messages::leave_group_request::MemberIdentity {
-            member_id: self.id.clone(),
+            member_id: self.member.id.clone(),
             ..Default::default()
         };
         let request = LeaveGroupRequest {
@@ -139,66 +68,13 @@ impl ClassicMember {
         };
         let request = OffsetCommitRequest {
             group_id: GROUP.into(),
-            generation_id_or_member_epoch: self.generation,
-            member_id: self.id.clone(),
+            generation_id_or_member_epoch: self.member.generation,
+            member_id: self.member.id.clone(),
             topics: vec![topic],
             ..Default::default()
         };
         self.connections.send(cx, COMMIT, &request);
         self.in_flight = Some(Pending::Commit(value));
-    }
-
-    /// Rejoins after a membership error. Reports a violation for any other error that is not retriable.
-    fn failed(&mut self, cx: &mut Context<'_>, api: &str, code: i16) {
-        match ErrorCode::from_code(code) {
-            Some(ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound) => {
-                self.id = ByteString::default();
-                self.state = State::Unjoined;
-            }
-            Some(ErrorCode::IllegalGeneration | ErrorCode::RebalanceInProgress) => {
-                self.state = State::Unjoined;
-            }
-            _ => check_retriable(cx, api, code),
-        }
-    }
-
-    fn joined(&mut self, cx: &mut Context<'_>, frame: Bytes) {
-        let Some(response) = cx.decode::<JoinGroupRequest>(frame, JOIN) else { return };
-        match ErrorCode::from_code(response.error_code) {
-            Some(ErrorCode::None) => {}
-            Some(ErrorCode::MemberIdRequired) => {
-                self.id = ByteString::from(response.member_id.to_string());
-                return;
-            }
-            _ => return self.failed(cx, "JoinGroup", response.error_code),
-        }
-        self.id = ByteString::from(response.member_id.to_string());
-        self.generation = response.generation_id;
-        self.is_leader = response.leader == response.member_id;
-        let members = response.members.iter();
-        self.members = members.map(|m| ByteString::from(m.member_id.to_string())).collect();
-        self.state = State::Joined;
-
-        if let Err(violation) =
-            cx.model.generations.joined(GROUP, self.generation, &response.leader)
-        {
-            cx.model.violate(violation);
-        }
-    }
-
-    fn synced(&mut self, cx: &mut Context<'_>, frame: Bytes) {
-        let Some(response) = cx.decode::<SyncGroupRequest>(frame, SYNC) else { return };
-        if response.error_code != 0 {
-            return self.failed(cx, "SyncGroup", response.error_code);
-        }
-        self.state = State::Stable;
-        cx.model.assignments.joining.remove(&self.index);
-
-        if let Err(violation) =
-            cx.model.generations.assigned(GROUP, self.generation, &self.id, &response.assignment)
-        {
-            cx.model.violate(violation);
-        }
     }
 
     fn committed(&mut self, cx: &mut Context<'_>, frame: Bytes, value: i64) {
@@ -209,7 +85,7 @@ impl ClassicMember {
                 cx.model.counts.commits += 1;
                 cx.model.commits.acknowledged(&key(), value);
             }
-            Some(code) => self.failed(cx, "OffsetCommit", code),
+            Some(code) => self.member.failed(cx, "OffsetCommit", code),
             None => cx.model.violate(
                 ViolationKind::InvalidResponse.with("the OffsetCommit response has no partition"),
             ),
@@ -217,16 +93,27 @@ impl ClassicMember {
     }
 
     fn next(&mut self, cx: &mut Context<'_>) {
-        match self.state {
+        let is_leader = !self.member.members.is_empty();
+        match self.member.state {
             State::NoCoordinator => {
                 find_coordinator(cx, &mut self.connections, GROUP);
                 self.in_flight = Some(Pending::Find);
             }
-            State::Unjoined => self.join(cx),
-            State::Joined => self.sync(cx),
+            State::Unjoined => {
+                cx.model.assignments.joining.entry(self.index).or_insert(cx.now);
+                self.member.join(cx, &mut self.connections);
+                self.in_flight = Some(Pending::Join);
+            }
+            State::Joined => {
+                self.member.sync(cx, &mut self.connections);
+                self.in_flight = Some(Pending::Sync);
+            }
             State::Stable if cx.rng.chance(1, 30) => self.leave(cx),
-            State::Stable if self.is_leader && cx.rng.chance(1, 2) => self.commit(cx),
-            State::Stable => self.heartbeat(cx),
+            State::Stable if is_leader && cx.rng.chance(1, 2) => self.commit(cx),
+            State::Stable => {
+                self.member.heartbeat(cx, &mut self.connections);
+                self.in_flight = Some(Pending::Heartbeat);
+            }
         }
     }
 }
@@ -253,23 +140,15 @@ impl Client for ClassicMember {
 
     fn on_response(&mut self, cx: &mut Context<'_>, _correlation: i32, frame: Bytes) {
         match self.in_flight.take() {
-            Some(Pending::Find) => {
-                self.state =
-                    if is_coordinator_found(cx, frame) { State::Unjoined } else { self.state };
-            }
-            Some(Pending::Join) => self.joined(cx, frame),
-            Some(Pending::Sync) => self.synced(cx, frame),
-            Some(Pending::Heartbeat) => {
-                let response = cx.decode::<HeartbeatRequest>(frame, HEARTBEAT);
-                match response.map(|response| response.error_code) {
-                    None | Some(0) => {}
-                    Some(code) => self.failed(cx, "Heartbeat", code),
+            Some(Pending::Find) => self.member.found(cx, frame),
+            Some(Pending::Join) => self.member.joined(cx, frame),
+            Some(Pending::Sync) => {
+                if self.member.synced(cx, frame).is_some() {
+                    cx.model.assignments.joining.remove(&self.index);
                 }
             }
-            Some(Pending::Leave) => {
-                self.id = ByteString::default();
-                self.state = State::Unjoined;
-            }
+            Some(Pending::Heartbeat) => self.member.on_heartbeat_response(cx, frame),
+            Some(Pending::Leave) => self.member.forget(),
             Some(Pending::Commit(value)) => self.committed(cx, frame, value),
             None => cx.unsolicited_response(),
         }

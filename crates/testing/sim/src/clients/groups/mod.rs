@@ -2,6 +2,7 @@
 
 pub(crate) mod classic_member;
 pub(crate) mod member;
+pub(crate) mod membership;
 pub(crate) mod offset_committer;
 pub(crate) mod retrying_consumer;
 pub(crate) mod share_consumer;

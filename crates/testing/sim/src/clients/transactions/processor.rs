@@ -5,31 +5,24 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use ottla_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use ottla_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
-use ottla_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
-use ottla_protocol::messages::{
-    HeartbeatRequest, JoinGroupRequest, OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest,
-};
+use ottla_protocol::messages::{OffsetCommitRequest, OffsetFetchRequest};
 
 use super::TxnConfig;
 use super::committed_reader::{CommittedReader, ReadResult};
 use super::session::{GroupOffsets, Status, TxnSession};
-use crate::clients::groups::{find_coordinator, is_coordinator_found};
-use crate::clients::{Client, Connections, Context, LateDelivery, check_retriable};
+use crate::clients::groups::find_coordinator;
+use crate::clients::groups::membership::{Membership, State};
+use crate::clients::{Client, Connections, Context, LateDelivery};
 use crate::model::{Content, GROUPS, PartitionId, SINK, SOURCE};
 use crate::mutation::Mutation;
 
-const JOIN: i16 = 9;
-const SYNC: i16 = 5;
-const HEARTBEAT: i16 = 4;
 pub(super) const OFFSETS: i16 = 9;
 const COMMIT: i16 = 9;
 pub(super) const GROUP: &str = "workers";
@@ -43,24 +36,13 @@ pub(crate) struct TxnProcessor {
     reader: CommittedReader,
     connections: Connections,
     in_flight: Option<Pending>,
-    state: State,
-    member: ByteString,
-    generation: i32,
-    members: Vec<ByteString>,
+    member: Membership,
+    /// Whether the committed offsets were fetched since the last rebalance or aborted transaction.
+    has_positions: bool,
     /// The assigned partitions, once their committed offsets are known.
     inputs: BTreeMap<i32, Input>,
     assigned: Vec<i32>,
     restart_at: u64,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
-    NoCoordinator,
-    Unjoined,
-    Joined,
-    /// The committed offsets must be fetched, after a rebalance or an aborted transaction.
-    Assigned,
-    Working,
 }
 
 enum Pending {
@@ -93,10 +75,8 @@ impl TxnProcessor {
             reader: CommittedReader::default(),
             connections: Connections::default(),
             in_flight: None,
-            state: State::NoCoordinator,
-            member: ByteString::default(),
-            generation: -1,
-            members: Vec::new(),
+            member: Membership::new(GROUP),
+            has_positions: false,
             inputs: BTreeMap::new(),
             assigned: Vec::new(),
             restart_at: 0,
@@ -110,71 +90,35 @@ impl TxnProcessor {
             return;
         }
         self.connections.to(cx.model.leaders.coordinator(GROUPS));
-        self.in_flight = match self.state {
+        self.in_flight = match self.member.state {
             State::NoCoordinator => {
                 find_coordinator(cx, &mut self.connections, GROUP);
                 Some(Pending::Find)
             }
-            State::Unjoined => Some(self.join(cx)),
-            State::Joined => Some(self.sync(cx)),
+            State::Unjoined => {
+                self.member.join(cx, &mut self.connections);
+                Some(Pending::Join)
+            }
+            State::Joined => {
+                self.member.sync(cx, &mut self.connections);
+                Some(Pending::Sync)
+            }
+            State::Stable if self.has_positions => cx.rng.chance(1, 4).then(|| {
+                self.member.heartbeat(cx, &mut self.connections);
+                Pending::Heartbeat
+            }),
             // Fetch the offsets only after InitProducerId: until then, a transaction of an earlier instance
             // may still change them.
-            State::Assigned if self.session_is(Status::Ready) => Some(self.positions(cx)),
-            State::Assigned => None,
-            State::Working if cx.rng.chance(1, 4) => Some(self.heartbeat(cx)),
-            State::Working => None,
+            State::Stable => self.session_is(Status::Ready).then(|| self.positions(cx)),
         };
+    }
+
+    fn is_working(&self) -> bool {
+        self.member.state == State::Stable && self.has_positions
     }
 
     fn session_is(&self, status: Status) -> bool {
         self.session.as_ref().is_some_and(|session| session.status() == status)
-    }
-
-    fn join(&mut self, cx: &mut Context<'_>) -> Pending {
-        let protocol = JoinGroupRequestProtocol { name: "range".into(), ..Default::default() };
-        let request = JoinGroupRequest {
-            group_id: GROUP.into(),
-            session_timeout_ms: 2000,
-            rebalance_timeout_ms: 1500,
-            member_id: self.member.clone(),
-            protocol_type: "consumer".into(),
-            protocols: vec![protocol],
-            ..Default::default()
-        };
-        self.connections.send(cx, JOIN, &request);
-        Pending::Join
-    }
-
-    /// Sends SyncGroup. The leader assigns partition `p` to member `p` modulo the number of members.
-    fn sync(&mut self, cx: &mut Context<'_>) -> Pending {
-        let count = self.members.len() as u8;
-        let assign = |(part, member): (u8, &ByteString)| SyncGroupRequestAssignment {
-            member_id: member.clone(),
-            assignment: Bytes::copy_from_slice(&[part, count]),
-            ..Default::default()
-        };
-        let request = SyncGroupRequest {
-            group_id: GROUP.into(),
-            generation_id: self.generation,
-            member_id: self.member.clone(),
-            protocol_type: Some("consumer".into()),
-            protocol_name: Some("range".into()),
-            assignments: (0..).zip(&self.members).map(assign).collect(),
-            ..Default::default()
-        };
-        self.connections.send(cx, SYNC, &request);
-        Pending::Sync
-    }
-
-    fn heartbeat(&mut self, cx: &mut Context<'_>) -> Pending {
-        let request = HeartbeatRequest {
-            group_id: GROUP.into(),
-            generation_id: self.generation,
-            member_id: self.member.clone(),
-            ..Default::default()
-        };
-        self.connections.send(cx, HEARTBEAT, &request);
-        Pending::Heartbeat
     }
 
     fn positions(&mut self, cx: &mut Context<'_>) -> Pending {
@@ -182,64 +126,16 @@ impl TxnProcessor {
         Pending::Offsets
     }
 
-    fn failed(&mut self, cx: &mut Context<'_>, api: &str, code: i16) {
-        match ErrorCode::from_code(code) {
-            Some(ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound) => {
-                self.member = ByteString::default();
-                self.state = State::Unjoined;
-            }
-            Some(ErrorCode::IllegalGeneration | ErrorCode::RebalanceInProgress) => {
-                self.state = State::Unjoined;
-            }
-            _ => check_retriable(cx, api, code),
-        }
-    }
-
-    fn joined(&mut self, cx: &mut Context<'_>, frame: Bytes) {
-        let Some(response) = cx.decode::<JoinGroupRequest>(frame, JOIN) else { return };
-        match ErrorCode::from_code(response.error_code) {
-            Some(ErrorCode::None) => {}
-            Some(ErrorCode::MemberIdRequired) => {
-                self.member = ByteString::from(response.member_id.to_string());
-                return;
-            }
-            _ => return self.failed(cx, "JoinGroup", response.error_code),
-        }
-        self.member = ByteString::from(response.member_id.to_string());
-        self.generation = response.generation_id;
-        let members = response.members.iter();
-        self.members = members.map(|m| ByteString::from(m.member_id.to_string())).collect();
-        self.state = State::Joined;
-
-        if let Err(violation) =
-            cx.model.generations.joined(GROUP, self.generation, &response.leader)
-        {
-            cx.model.violate(violation);
-        }
-    }
-
     fn synced(&mut self, cx: &mut Context<'_>, frame: Bytes) {
-        let Some(response) = cx.decode::<SyncGroupRequest>(frame, SYNC) else { return };
-        if response.error_code != 0 {
-            return self.failed(cx, "SyncGroup", response.error_code);
-        }
-
-        if let Err(violation) = cx.model.generations.assigned(
-            GROUP,
-            self.generation,
-            &self.member,
-            &response.assignment,
-        ) {
-            cx.model.violate(violation);
-        }
-        let (part, of) = match *response.assignment {
+        let Some(assignment) = self.member.synced(cx, frame) else { return };
+        let (part, of) = match *assignment {
             [part, of] if of > 0 => (i32::from(part), i32::from(of)),
             _ => (0, i32::MAX),
         };
         let all = cx.model.partitions_of(SOURCE);
         self.assigned = all.iter().map(|(_, i)| *i).filter(|i| i % of == part).collect();
         self.inputs.clear();
-        self.state = State::Assigned;
+        self.has_positions = false;
     }
 
     fn positions_read(&mut self, cx: &mut Context<'_>, frame: Bytes) {
@@ -250,17 +146,17 @@ impl TxnProcessor {
                     let input = Input { next: position, waiting: Vec::new(), position };
                     self.inputs.insert(index, input);
                 }
-                self.state = State::Working;
+                self.has_positions = true;
             }
             Ok(None) => {}
-            Err(code) => self.failed(cx, "OffsetFetch", code),
+            Err(code) => self.member.failed(cx, "OffsetFetch", code),
         }
     }
 
     // Processing.
 
     fn read(&mut self, cx: &mut Context<'_>) {
-        if self.reader.is_busy() || self.state != State::Working {
+        if self.reader.is_busy() || !self.is_working() {
             return;
         }
         let wanted = self.inputs.iter().filter(|(_, input)| input.waiting.len() < BUFFER_MAX);
@@ -315,8 +211,8 @@ impl TxnProcessor {
         session.send_offsets(GroupOffsets {
             group: GROUP,
             topic: SOURCE,
-            generation: self.generation,
-            member: self.member.clone(),
+            generation: self.member.generation,
+            member: self.member.id.clone(),
             offsets,
         });
     }
@@ -333,8 +229,8 @@ impl TxnProcessor {
             OffsetCommitRequestTopic { name: SOURCE.into(), partitions, ..Default::default() };
         let request = OffsetCommitRequest {
             group_id: GROUP.into(),
-            generation_id_or_member_epoch: self.generation,
-            member_id: self.member.clone(),
+            generation_id_or_member_epoch: self.member.generation,
+            member_id: self.member.id.clone(),
             topics: vec![topic],
             ..Default::default()
         };
@@ -345,9 +241,7 @@ impl TxnProcessor {
     /// Rewinds to the committed offsets after a transaction that was aborted or has an unknown outcome.
     fn start_over(&mut self) {
         self.inputs.clear();
-        if self.state == State::Working {
-            self.state = State::Assigned;
-        }
+        self.has_positions = false;
     }
 
     fn restart(&mut self, cx: &mut Context<'_>, pause: u64) {
@@ -364,9 +258,10 @@ impl TxnProcessor {
         if session.take_outcome() == Some(false) {
             self.start_over();
         }
+        let is_idle = cx.model.stopping || !self.is_working();
         let Some(session) = &mut self.session else { return };
         match session.status() {
-            Status::Ready if cx.model.stopping || self.state != State::Working => {}
+            Status::Ready if is_idle => {}
             Status::Ready => self.work(cx),
             Status::Open => match cx.rng.below(12) {
                 0 => self.restart(cx, 800_000),
@@ -456,19 +351,11 @@ impl Client for TxnProcessor {
             return;
         }
         match self.in_flight.take() {
-            Some(Pending::Find) => {
-                self.state =
-                    if is_coordinator_found(cx, frame) { State::Unjoined } else { self.state };
-            }
-            Some(Pending::Join) => self.joined(cx, frame),
+            Some(Pending::Find) => self.member.found(cx, frame),
+            Some(Pending::Join) => self.member.joined(cx, frame),
             Some(Pending::Sync) => self.synced(cx, frame),
             Some(Pending::Offsets) => self.positions_read(cx, frame),
-            Some(Pending::Heartbeat) => {
-                match cx.decode::<HeartbeatRequest>(frame, HEARTBEAT).map(|a| a.error_code) {
-                    None | Some(0) => {}
-                    Some(code) => self.failed(cx, "Heartbeat", code),
-                }
-            }
+            Some(Pending::Heartbeat) => self.member.on_heartbeat_response(cx, frame),
             Some(Pending::Commit) | None => {}
         }
     }
