@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 use ottla_protocol::codec::EncodeError;
-use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
+use ottla_protocol::ids::Offset;
 use ottla_protocol::records::{
-    BatchBuilder, BatchOptions, BatchView, BuildError, RecordError, WalkLimits, records,
+    BatchBuilder, BatchOptions, BatchPlace, BatchView, BuildError, RecordError, WalkLimits, records,
 };
 use ottla_protocol::{MetadataRecord, log_record};
 
@@ -16,17 +16,6 @@ use crate::record::VersionedRecord;
 pub const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// An upper bound on the bytes that a record takes in a batch besides its value.
 const RECORD_OVERHEAD_MAX: usize = 32;
-
-/// The log position and timestamp of the batches to encode.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BatchPlace {
-    /// The offset of the first record.
-    pub base: Offset,
-    /// The leader epoch to write in each batch header.
-    pub epoch: LeaderEpoch,
-    /// The timestamp of all records.
-    pub timestamp: Timestamp,
-}
 
 /// A batch that is ready to be written.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 
 use bytestring::ByteString;
 use ottla_protocol::codec::{EncodeError, Message, encode_to_bytes};
-use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, Timestamp};
+use ottla_protocol::ids::{BrokerId, Offset, Timestamp};
 use ottla_protocol::messages::leader_change_message as change;
 use ottla_protocol::messages::voters_record as voters;
 use ottla_protocol::messages::{
@@ -11,7 +11,7 @@ use ottla_protocol::messages::{
     VotersRecord,
 };
 use ottla_protocol::records::{
-    BatchBuilder, BatchOptions, BatchView, BuildError, ControlType, WalkLimits, records,
+    BatchBuilder, BatchOptions, BatchPlace, BatchView, BuildError, ControlType, WalkLimits, records,
 };
 
 use crate::voters::{Endpoint, ReplicaKey, Voter, VoterSet};
@@ -40,17 +40,6 @@ pub enum ControlRecord {
     KRaftVersion(i16),
     /// The voter set that applies from this record's offset on (VotersRecord).
     Voters(VoterSet),
-}
-
-/// The header fields that position a control batch in the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ControlPlace {
-    /// The base offset of the batch.
-    pub base: Offset,
-    /// The partition leader epoch of the batch.
-    pub epoch: LeaderEpoch,
-    /// The timestamp of every record in the batch.
-    pub timestamp: Timestamp,
 }
 
 /// An error in encoding or decoding a control batch.
@@ -109,7 +98,7 @@ impl ControlRecord {
 /// A host or listener name is too long for the record format.
 pub fn encode_control(
     records: &[ControlRecord],
-    place: ControlPlace,
+    place: BatchPlace,
 ) -> Result<Vec<u8>, ControlError> {
     let mut batch = BatchBuilder::new(BatchOptions {
         base_offset: place.base,
@@ -265,7 +254,7 @@ mod tests {
             }
             let records = decode_control(&batch).unwrap();
             let header = batch.header();
-            let place = ControlPlace {
+            let place = BatchPlace {
                 base: header.base_offset,
                 epoch: header.partition_leader_epoch,
                 timestamp: header.max_timestamp,

@@ -54,7 +54,7 @@ mod voters;
 pub use action::{
     Action, Append, ControlBatch, Input, RaftError, ResignReason, Start, VoterSource,
 };
-pub use control::{ControlPlace, ControlRecord, decode_control, encode_control, snapshot_header};
+pub use control::{ControlRecord, decode_control, encode_control, snapshot_header};
 pub use follower::{FetchAction, FetchFailure, Fetched, OutboundFetch};
 pub use membership::VoterChange;
 pub use message::{

@@ -30,6 +30,16 @@ impl Waiter {
         Arc::new(Self { fired: AtomicBool::new(false), spent: AtomicBool::new(false), wake })
     }
 
+    /// Creates a waiter that notifies nobody, for an owner that polls by itself.
+    #[must_use]
+    pub fn polled() -> Arc<Self> {
+        struct Nobody;
+        impl Wake for Nobody {
+            fn wake(&self) {}
+        }
+        Self::new(Arc::new(Nobody))
+    }
+
     /// Cancels all registrations, and lets the waiter fire again. Allocates only if an event source still holds it.
     pub fn renew(self: &mut Arc<Self>) {
         if let Some(waiter) = Arc::get_mut(self) {

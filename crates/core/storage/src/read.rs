@@ -21,7 +21,6 @@ use crate::error::{ReadError, StorageError};
 use crate::location::LogLocation;
 use crate::log::Log;
 use crate::repair::CorrectedFile;
-use crate::search::FoundTimestamp;
 use crate::segment::Segment;
 use crate::tail_cache::TailBytes;
 use crate::txn_index::{self, AbortedTxn};
@@ -166,29 +165,6 @@ impl Log {
         at_least_one_batch: bool,
     ) -> Result<LogSlice, ReadError> {
         self.reader().read(from, max_bytes, upper_bound, at_least_one_batch)
-    }
-
-    /// Calls [`LogReader::offset_for_timestamp`] with blocking I/O.
-    ///
-    /// # Errors
-    /// An I/O error.
-    pub fn offset_for_timestamp(
-        &self,
-        target: Timestamp,
-    ) -> Result<Option<FoundTimestamp>, StorageError> {
-        self.reader().offset_for_timestamp(target)
-    }
-
-    /// Calls [`LogReader::aborted_transactions`] with blocking I/O.
-    ///
-    /// # Errors
-    /// An I/O error.
-    pub fn aborted_transactions(
-        &self,
-        from: Offset,
-        upper_bound: Offset,
-    ) -> Result<Vec<AbortedTxn>, StorageError> {
-        self.reader().aborted_transactions(from, upper_bound)
     }
 }
 

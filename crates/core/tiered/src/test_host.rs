@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
-use ottla_runtime::wait::Wake;
 use ottla_runtime::{MemoryPlan, Runtime, Scheduler};
 
 use crate::RemoteJob;
@@ -74,8 +73,4 @@ impl Scheduler<RemoteJob> for Host {
     fn submit_at(&self, at: Monotonic, job: RemoteJob) {
         self.jobs.lock().push((at, job));
     }
-}
-
-impl Wake for Host {
-    fn wake(&self) {}
 }

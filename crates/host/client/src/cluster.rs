@@ -8,6 +8,7 @@ use std::ops::ControlFlow::{Break, Continue};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::{Access, Address, Connection, TopicPartition, retry_if, text};
 use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
@@ -21,7 +22,6 @@ use crate::auth::sasl;
 use crate::failure::{ApiError, Failure, Outcome, check};
 use crate::pattern::Pattern;
 use crate::retry::{RETRY_PAUSE, is_retriable, is_retriable_code};
-use crate::{Access, Address, Connection, TopicPartition, text};
 
 /// The last version of FindCoordinator with a single key; every broker still supports it.
 const FIND_COORDINATOR_MAX: i16 = 3;
@@ -338,15 +338,7 @@ impl Cluster {
     /// Returns a topic's metadata, creating the topic first if the broker allows auto-creation.
     pub async fn topic_or_create(&mut self, name: &str) -> Outcome<MetadataResponseTopic> {
         self.topic_metadata(&[name.to_owned()], true).await?;
-        let deadline = self.deadline();
-        loop {
-            match self.topic(name).await {
-                Err(Failure::NotFound(_)) if Instant::now() + RETRY_PAUSE < deadline => {
-                    tokio::time::sleep(RETRY_PAUSE).await;
-                }
-                result => return result,
-            }
-        }
+        retry_if(Failure::is_not_found, self.deadline(), async || self.topic(name).await).await
     }
 
     /// Returns the metadata of topics in the order of `names`. Waits up to the deadline for leaderless

@@ -8,18 +8,16 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use ottla_protocol::ErrorCode;
-use ottla_protocol::codec::Records;
+use ottla_protocol::ids::Offset;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::messages::{FetchRequest, FetchResponse};
-use ottla_protocol::records::{
-    BatchView, Record, RecordError, TimestampType, WalkLimits, batches, records, upconvert_all,
-};
+use ottla_protocol::records::{BatchView, Record, RecordError, TimestampType, WalkLimits, records};
 
 pub use self::{pipeline::Pipeline, range::RangeReader};
-use crate::aborted::Aborted;
 use crate::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::failure::{Failure, Outcome, check};
+use crate::fetched::Walk;
 use crate::partition::topic_entries;
 use crate::{Cluster, Connection, RETRY_PAUSE, TopicPartition, is_retriable_leader_failure};
 
@@ -282,27 +280,19 @@ impl Fetcher {
         part: &PartitionData,
         sink: &mut impl Sink,
     ) -> Outcome<Next> {
-        let bytes = part.records.as_ref().and_then(Records::as_bytes);
-        let Some(bytes) = bytes else { return Ok(Next::More) };
         let Some(position) = self.positions.get_mut(partition) else { return Ok(Next::More) };
         let end = self.ends.get(partition).copied().unwrap_or(i64::MAX);
-        let mut aborted = Aborted::new(part.aborted_transactions.as_deref());
-        let corrupt = |why: &dyn std::fmt::Display| Failure::Failed(format!("{partition}: {why}"));
+        let corrupt = |error| Failure::Failed(format!("{partition}: {error}"));
         let limits = WalkLimits { inflated_bytes_max: sink.inflated_bytes_max() };
-        let bytes = upconvert_all(bytes, &limits).map_err(|error| corrupt(&error))?;
-        for batch in batches(&bytes) {
-            // A partial batch at the end of a response is not an error: the iterator just stops before it.
-            let batch = batch.map_err(|error| corrupt(&error))?;
-            batch.verify_crc().map_err(|error| corrupt(&error))?;
-            sink.on_batch(partition, &batch);
-            let skips = match self.isolation {
-                IsolationLevel::ReadCommitted => aborted.skips(&batch, &LIMITS),
-                IsolationLevel::ReadUncommitted => batch.header().is_control(),
-            };
-            if !skips && deliver_batch(partition, &batch, position, end, sink)? == Next::Enough {
+        let mut walk = Walk::new(part, self.isolation, limits);
+        while let Some(batch) = walk.next_batch(Offset::ZERO).map_err(corrupt)? {
+            sink.on_batch(partition, &batch.view);
+            if batch.is_visible
+                && deliver_batch(partition, &batch.view, position, end, sink)? == Next::Enough
+            {
                 return Ok(Next::Enough);
             }
-            *position = (*position).max(batch.header().next_offset().0.min(end));
+            *position = (*position).max(batch.view.header().next_offset().0.min(end));
             if *position >= end {
                 break;
             }

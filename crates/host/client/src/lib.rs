@@ -9,7 +9,6 @@
 
 #![allow(clippy::disallowed_methods, reason = "a client reads clocks and files")]
 
-pub mod aborted;
 pub mod admin;
 pub mod auth;
 pub mod backoff;
@@ -17,6 +16,7 @@ mod cluster;
 mod connection;
 pub mod consume;
 pub mod failure;
+pub mod fetched;
 pub mod filter;
 pub mod http;
 mod https;
@@ -49,7 +49,7 @@ pub use connection::{Address, CLIENT_ID, Connection};
 pub use murmur2::partition_of;
 pub use partition::{TopicPartition, by_topic};
 use retry::{RETRY_PAUSE, is_retriable_at_leader, is_retriable_leader_failure};
-pub use retry::{is_retriable, is_retriable_code, retry_until};
+pub use retry::{is_retriable, is_retriable_code, retry_if, retry_until};
 
 fn base64(bytes: impl AsRef<[u8]>) -> String {
     base64::engine::general_purpose::STANDARD.encode(bytes)

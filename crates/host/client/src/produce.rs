@@ -286,33 +286,22 @@ impl Producer {
         if self.topics.get(topic).is_some_and(|known| known.updated.elapsed() < metadata_age_max) {
             return Ok(());
         }
-        let (started, may_create) = (Instant::now(), topic_wait.is_some());
-        loop {
-            let found = cluster.topic_metadata(&[topic.to_owned()], may_create).await;
-            let found = found.and_then(|mut all| {
-                let found = all.pop().ok_or_else(|| crate::topic_not_found(topic))?;
-                check_topic(&found).map(|()| found)
-            });
-            match found {
-                Ok(found) => {
-                    let known = self.topics.entry(topic.to_owned());
-                    known.or_insert_with(|| Partitions::new(partitioner)).update(&found);
-                    for part in &found.partitions {
-                        let queue =
-                            self.queues.entry(TopicPartition::new(topic, part.partition_index));
-                        queue.and_modify(|it| _ = it.leader.take_if(|id| *id != part.leader_id));
-                    }
-                    return Ok(());
-                }
-                Err(failure)
-                    if (is_retriable(&failure) || (may_create && failure.is_not_found()))
-                        && started.elapsed() < topic_wait.unwrap_or(cluster.target.timeout) =>
-                {
-                    tokio::time::sleep(RETRY_PAUSE).await;
-                }
-                Err(failure) => return Err(failure),
-            }
+        let may_create = topic_wait.is_some();
+        let deadline = Instant::now() + topic_wait.unwrap_or(cluster.target.timeout);
+        let may_appear = |it: &Failure| is_retriable(it) || (may_create && it.is_not_found());
+        let found = crate::retry_if(may_appear, deadline, async || {
+            let mut all = cluster.topic_metadata(&[topic.to_owned()], may_create).await?;
+            let found = all.pop().ok_or_else(|| crate::topic_not_found(topic))?;
+            check_topic(&found).map(|()| found)
+        });
+        let found = found.await?;
+        let known = self.topics.entry(topic.to_owned());
+        known.or_insert_with(|| Partitions::new(partitioner)).update(&found);
+        for part in &found.partitions {
+            let queue = self.queues.entry(TopicPartition::new(topic, part.partition_index));
+            queue.and_modify(|it| _ = it.leader.take_if(|id| *id != part.leader_id));
         }
+        Ok(())
     }
 
     /// Chooses a record's partition: the explicit one, or else the partitioner's.

@@ -69,8 +69,9 @@ pub(crate) async fn retry_at_leader<T>(
     retry_if(is_retriable_leader_failure, deadline, call).await
 }
 
-async fn retry_if<T>(
-    is_retriable: fn(&Failure) -> bool,
+/// Repeats `call` until the deadline while its failure `is_retriable`, and returns the last result.
+pub async fn retry_if<T>(
+    is_retriable: impl Fn(&Failure) -> bool,
     deadline: Instant,
     mut call: impl AsyncFnMut() -> Outcome<T>,
 ) -> Outcome<T> {

@@ -11,16 +11,17 @@ use std::path::Path;
 pub use first_voters::FirstVoters;
 pub(crate) use first_voters::InitialController;
 use ottla_config::BrokerConfig;
-use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, write_batches};
+use ottla_metadata::batch::{BATCH_BYTES_MAX, write_batches};
 use ottla_metadata::bootstrap::feature_records;
 use ottla_metadata::features::{KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
 use ottla_metadata::{VersionedRecord, acl_record, scram_record};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, Timestamp};
 use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use ottla_protocol::records::BatchPlace;
 use ottla_raft::{
-    ControlPlace, ControlRecord, Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter, VoterSet,
-    encode_control, snapshot_header,
+    ControlRecord, Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter, VoterSet, encode_control,
+    snapshot_header,
 };
 use ottla_security::Acl;
 use ottla_storage::Disk;
@@ -229,7 +230,7 @@ fn snapshot(
     let kraft_version = i16::from(voters.is_some());
     let header = snapshot_header(timestamp, kraft_version, voters.unwrap_or(&none));
     let control = |base, records: &[ControlRecord]| {
-        encode_control(records, ControlPlace { base, epoch, timestamp })
+        encode_control(records, BatchPlace { base, epoch, timestamp })
             .map_err(|error| error.to_string())
     };
     let mut bytes = control(Offset::ZERO, &header)?;

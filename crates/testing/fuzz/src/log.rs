@@ -115,9 +115,9 @@ fn check(log: &Log, bytes_max: usize) -> Result<(), Box<dyn Error>> {
         next = next.max(at);
         ensure(next > before, "a read does not go on")?;
     }
-    log.offset_for_timestamp(Timestamp(1_700_000_000_001))?;
+    log.reader().offset_for_timestamp(Timestamp(1_700_000_000_001))?;
     log.reader().max_timestamp()?;
-    log.aborted_transactions(start, end)?;
+    log.reader().aborted_transactions(start, end)?;
     let _ = log.last_stable_offset(end);
     for epoch in [-1, 0, 4, i32::MAX] {
         let _ = log.end_offset_for_epoch(LeaderEpoch(epoch));

@@ -17,13 +17,14 @@ use ottla_broker::{
     Response, StartBroker, StartError,
 };
 use ottla_config::BrokerConfig;
-use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, write_batches};
+use ottla_metadata::batch::{BATCH_BYTES_MAX, write_batches};
 use ottla_metadata::bootstrap::feature_records;
 use ottla_protocol::Uuid;
 use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset, Timestamp};
-use ottla_raft::{ControlPlace, ControlRecord, VoterSet, encode_control, snapshot_header};
+use ottla_protocol::records::BatchPlace;
+use ottla_raft::{ControlRecord, VoterSet, encode_control, snapshot_header};
 use ottla_runtime::MemoryPlan;
 use ottla_storage::OpenFiles;
 use ottla_storage::dirs::{FormatParams, LogDirs, MetadataDir, OpenDirs, format_dirs};
@@ -310,7 +311,7 @@ fn bootstrap_snapshot(voters: Option<&VoterSet>) -> Vec<u8> {
 fn bootstrap_snapshot_at(voters: Option<&VoterSet>, levels: &[(&str, i16)]) -> Vec<u8> {
     let (epoch, timestamp) = (LeaderEpoch(0), Timestamp(START_MS));
     let control = |base, records: &[ControlRecord]| {
-        encode_control(records, ControlPlace { base, epoch, timestamp }).unwrap()
+        encode_control(records, BatchPlace { base, epoch, timestamp }).unwrap()
     };
     let kraft_version = i16::from(voters.is_some());
     let header = snapshot_header(timestamp, kraft_version, voters.unwrap_or(&VoterSet::default()));

@@ -2,18 +2,18 @@
 
 use std::ops::Range;
 
-use ottla_client::aborted::Aborted;
+use ottla_client::admin::offsets::IsolationLevel;
 use ottla_client::consume::LIMITS;
 use ottla_client::failure::{Outcome, check, failed};
+use ottla_client::fetched::{Batch, Walk, fetched_bytes};
 use ottla_client::{Cluster, TopicPartition};
-use ottla_protocol::Records;
 use ottla_protocol::ids::Offset;
 use ottla_protocol::messages::FetchRequest;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::records::{
     BatchBuilder, BatchOptions, BatchView, EndTxnMarker, Record, TimestampType, batches,
-    clear_producer, crc32c, crc32c_append, entries, magic_of, records, upconvert,
+    clear_producer, crc32c, crc32c_append, records,
 };
 
 use crate::checkpoint::Sample;
@@ -256,10 +256,6 @@ fn visit_records(
     Ok(())
 }
 
-pub(crate) fn fetched_bytes(data: &PartitionData) -> &[u8] {
-    data.records.as_ref().and_then(Records::as_bytes).map_or(&[], |bytes| bytes)
-}
-
 /// Visits the complete batches that reach `from`, and returns their end. A corrupt batch is an error once it is
 /// the first, so that the batches before it are not lost.
 pub(crate) fn for_each_batch(
@@ -267,25 +263,18 @@ pub(crate) fn for_each_batch(
     from: i64,
     visit: &mut dyn FnMut(Fetched<'_>) -> Outcome,
 ) -> Outcome<i64> {
-    let mut aborted = Aborted::new(data.aborted_transactions.as_deref());
+    let mut walk = Walk::new(data, IsolationLevel::ReadCommitted, LIMITS);
     let mut next = from;
-    for entry in entries(fetched_bytes(data)) {
-        let is_legacy = entry.as_ref().is_ok_and(|entry| magic_of(entry) < Some(2));
-        let verified = entry.map_err(failed).and_then(|entry| {
-            let bytes = upconvert(entry, Offset(next), &LIMITS).map_err(failed)?;
-            BatchView::parse(&bytes).and_then(|batch| batch.verify_crc()).map_err(failed)?;
-            Ok(bytes)
-        });
-        let bytes = match verified {
-            Ok(bytes) => bytes,
-            Err(_) if next > from => break,
-            Err(failure) => {
-                return Err(failed(format_args!("failed to read offset {from}: {failure}")));
+    loop {
+        let Batch { view: batch, is_visible, is_legacy } = match walk.next_batch(Offset(next)) {
+            Ok(Some(batch)) => batch,
+            Err(error) if next == from => {
+                return Err(failed(format_args!("failed to read offset {from}: {error}")));
             }
+            _ => return Ok(next),
         };
-        let batch = BatchView::parse(&bytes).map_err(failed)?;
         let header = *batch.header();
-        let is_visible = !aborted.skips(&batch, &LIMITS) && header.records_count != 0;
+        let is_visible = is_visible && header.records_count != 0;
         // The CRC does not cover the base offset, so the previous batch may be the corrupt one.
         let (base, least) = (header.base_offset.0, if next > from { next } else { 0 });
         let end = base.checked_add(i64::from(header.last_offset_delta) + 1);
@@ -298,7 +287,6 @@ pub(crate) fn for_each_batch(
             next = end;
         }
     }
-    Ok(next)
 }
 
 #[cfg(test)]

@@ -209,34 +209,24 @@ impl Drop for Charged {
 
 #[cfg(test)]
 mod tests {
-    use ottla_runtime::wait::Wake;
 
     use super::*;
-
-    struct NoWake;
-
-    impl Wake for NoWake {
-        fn wake(&self) {}
-    }
-
-    fn waiter() -> Arc<Waiter> {
-        Waiter::new(Arc::new(NoWake))
-    }
 
     #[test]
     fn a_short_recompression_does_not_wait_for_long_ones() {
         let queues = RecompressionQueues::new(MemoryPlan::new(512 << 20));
         let long = queues.select(500_000_000);
-        let running: Vec<_> = (0..3).filter_map(|_| long.enter(&mut None, &waiter())).collect();
+        let running: Vec<_> =
+            (0..3).filter_map(|_| long.enter(&mut None, &Waiter::polled())).collect();
         assert_eq!(running.len(), 2);
-        assert!(queues.select(2_000_000).enter(&mut None, &waiter()).is_some());
+        assert!(queues.select(2_000_000).enter(&mut None, &Waiter::polled()).is_some());
     }
 
     #[test]
     fn requests_are_admitted_one_at_a_time_in_order() {
         let admission = Admission::new(MemoryPlan::new(512 << 20));
-        let (mut second, mut third) = ((None, waiter()), (None, waiter()));
-        let running = admission.enter(&mut None, &waiter()).unwrap();
+        let (mut second, mut third) = ((None, Waiter::polled()), (None, Waiter::polled()));
+        let running = admission.enter(&mut None, &Waiter::polled()).unwrap();
         assert!(admission.enter(&mut second.0, &second.1).is_none());
         assert!(admission.enter(&mut third.0, &third.1).is_none());
         drop(running);

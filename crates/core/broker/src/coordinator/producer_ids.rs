@@ -127,20 +127,11 @@ impl State {
 mod tests {
     use ottla_protocol::messages::AllocateProducerIdsResponse;
 
-    use ottla_runtime::wait::Wake;
-
     use super::*;
-
-    struct NoWake;
-
-    impl Wake for NoWake {
-        fn wake(&self) {}
-    }
 
     #[test]
     fn a_request_does_not_block_while_another_submits_the_allocation() {
-        let (ids, image, waiter) =
-            (ProducerIds::default(), Image::default(), Waiter::new(Arc::new(NoWake)));
+        let (ids, image, waiter) = (ProducerIds::default(), Image::default(), Waiter::polled());
         let second = || ids.next(&image, &waiter, || panic!("a block is already requested"));
         let first = ids.next(&image, &waiter, || {
             assert!(!ids.state.is_locked());

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use ottla_metadata::{ControllerCommand, Image, Provenance};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset};
+use ottla_protocol::records::BatchPlace;
 use ottla_raft::{
-    Action, ControlBatch, ControlPlace, Input, OutboundRequest, Rejection, ResignReason,
-    SnapshotKey, VoteResult, encode_control,
+    Action, ControlBatch, Input, OutboundRequest, Rejection, ResignReason, SnapshotKey, VoteResult,
+    encode_control,
 };
 use ottla_runtime::wait::{Promise, Wakes};
 use ottla_storage::{StorageError, is_temporary};
@@ -580,7 +581,7 @@ impl State {
 
     fn write_control(&mut self, batch: &ControlBatch, now: Now) -> Result<(), QuorumError> {
         let ControlBatch { base, epoch, records } = batch;
-        let position = ControlPlace { base: *base, epoch: *epoch, timestamp: now.wall };
+        let position = BatchPlace { base: *base, epoch: *epoch, timestamp: now.wall };
         let bytes = encode_control(records, position).map_err(QuorumError::encode)?;
         self.log.append_own(&bytes, None, *epoch, now)?;
         let offset = base.plus(i64::try_from(records.len()).unwrap_or(0) - 1);

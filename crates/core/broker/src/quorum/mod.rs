@@ -47,13 +47,14 @@ pub(crate) use leader::{LogRead, QuorumLeader, SnapshotPiece};
 pub(crate) use open::{OpenQuorum, QuorumDeps};
 use ottla_config::BrokerConfig;
 use ottla_locks::Mutex;
-use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, EncodedBatch, write_batches};
+use ottla_metadata::batch::{BATCH_BYTES_MAX, EncodedBatch, write_batches};
 use ottla_metadata::{
     CommandContext, Controller, ControllerCommand, ControllerResponse, ControllerResult, Image,
     Provenance, VersionedRecord,
 };
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
 use ottla_protocol::messages::{BeginTransactionRecord, EndTransactionRecord};
+use ottla_protocol::records::BatchPlace;
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_raft::{
     Append, Endpoint, Input, Quorum, RaftError, ReplicaKey, SnapshotKey, Voter, VoterChange,

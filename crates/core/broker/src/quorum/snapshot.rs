@@ -2,15 +2,14 @@
 
 use std::path::Path;
 
-use ottla_metadata::batch::{BatchPlace, read_batch, write_batches};
+use ottla_metadata::batch::{read_batch, write_batches};
 use ottla_metadata::snapshot::to_records;
 use ottla_metadata::{Image, Provenance};
 use ottla_protocol::MetadataRecord;
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
-use ottla_protocol::records::batches;
+use ottla_protocol::records::{BatchPlace, batches};
 use ottla_raft::{
-    ControlPlace, ControlRecord, SnapshotKey, VoterSet, decode_control, encode_control,
-    snapshot_header,
+    ControlRecord, SnapshotKey, VoterSet, decode_control, encode_control, snapshot_header,
 };
 use ottla_storage::{Disk, OpenMode};
 
@@ -172,7 +171,7 @@ fn encode(
 ) -> Result<Vec<u8>, QuorumError> {
     let timestamp = image.provenance().timestamp;
     let control = |base, records: &[_]| {
-        let position = ControlPlace { base, epoch: id.epoch, timestamp };
+        let position = BatchPlace { base, epoch: id.epoch, timestamp };
         encode_control(records, position).map_err(QuorumError::encode)
     };
     let mut bytes = control(Offset::ZERO, header)?;

@@ -181,26 +181,15 @@ impl Drop for ExpensiveRequest {
 #[cfg(test)]
 mod tests {
     use ottla_runtime::MemoryPlan;
-    use ottla_runtime::wait::Wake;
 
     use super::*;
-
-    struct NoWake;
-
-    impl Wake for NoWake {
-        fn wake(&self) {}
-    }
-
-    fn waiter() -> Arc<Waiter> {
-        Waiter::new(Arc::new(NoWake))
-    }
 
     #[test]
     fn unsent_responses_block_the_next_request() {
         let admission = Admission::new(MemoryPlan::new(64 << 20));
         let mut response = Response { parts: vec![Part::Bytes(vec![0; 4 << 20].into())] };
         admission.charge(&mut response);
-        let (mut ticket, waiter) = (None, waiter());
+        let (mut ticket, waiter) = (None, Waiter::polled());
         assert!(admission.enter(&mut ticket, &waiter).is_none());
         drop(response);
         assert!(waiter.has_fired() && admission.enter(&mut ticket, &waiter).is_some());

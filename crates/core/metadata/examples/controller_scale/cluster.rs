@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::BrokerConfig;
-use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, read_batch, write_batches};
+use ottla_metadata::batch::{BATCH_BYTES_MAX, read_batch, write_batches};
 use ottla_metadata::features::SUPPORTED_FEATURES;
 use ottla_metadata::{
     CommandContext, Controller, ControllerCommand, ControllerConfig, ControllerResponse, Image,
@@ -17,7 +17,7 @@ use ottla_protocol::ids::{
     BrokerId, LeaderEpoch, Monotonic, Now, Offset, PartitionIndex, Timestamp,
 };
 use ottla_protocol::messages as m;
-use ottla_protocol::records::batches;
+use ottla_protocol::records::{BatchPlace, batches};
 
 pub(super) const RACKS: i32 = 4;
 const CLUSTER_ID: &str = "CbQTIYdVQQKtixZgdB95CQ";

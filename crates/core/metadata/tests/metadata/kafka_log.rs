@@ -1,11 +1,11 @@
 //! Decodes and re-encodes a metadata log and a bootstrap snapshot that Kafka 4.4.0 wrote.
 
-use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, read_batch, write_batches};
+use ottla_metadata::batch::{BATCH_BYTES_MAX, read_batch, write_batches};
 use ottla_metadata::snapshot::{from_records, to_records};
 use ottla_metadata::{ConfigResource, Image, Loader, VersionedRecord, bootstrap};
 use ottla_protocol::MetadataRecord;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, Timestamp};
-use ottla_protocol::records::{BatchView, WalkLimits, batches, records};
+use ottla_protocol::records::{BatchPlace, BatchView, WalkLimits, batches, records};
 
 const FORMAT: &[u8] = include_bytes!("../../testdata/format-4.4.0.checkpoint");
 const LOG: &[u8] = include_bytes!("../../testdata/single-node-4.4.0.log");

@@ -45,7 +45,7 @@ impl PrivateField for RecordTimes {
 }
 
 /// In DescribeLogDirs: a request with the empty field gets this one in the entry of each tiered partition that the broker leads.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RemoteStatus {
     /// The first offset on the local disk.
     pub local_start_offset: i64,
@@ -220,7 +220,7 @@ impl PrivateField for OffsetAge {
 ///
 /// The empty field in a group's entry asks the broker to respond as a partition leader instead of as the coordinator. The
 /// group's entry of the response repeats it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WaitingRecords {
     /// The number of waiting records.
     pub count: i64,
@@ -245,10 +245,11 @@ impl PrivateField for WaitingRecords {
     }
 }
 
-/// In each partition's entry of a partition leader's response; see [`WaitingRecords`].
+/// In each partition's entry of a partition leader's response; see [`WaitingRecords`]. The counts of failures begin
+/// when that leader starts.
 ///
 /// The empty field in the group's entry means that the broker, as a share coordinator, reports exact start offsets.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct QueueStatus {
     /// The acquired records.
     pub in_flight: i64,

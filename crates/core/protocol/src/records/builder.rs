@@ -17,6 +17,17 @@ use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 /// The longest encoding of a record's length field.
 const VARINT_BYTES_MAX: usize = 5;
 
+/// The log position and timestamp of the batches to encode.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BatchPlace {
+    /// The offset of the first record.
+    pub base: Offset,
+    /// The leader epoch to write in each batch header.
+    pub epoch: LeaderEpoch,
+    /// The timestamp of all records.
+    pub timestamp: Timestamp,
+}
+
 /// What a batch is besides its records. The default is an uncompressed batch at offset 0 without
 /// producer and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

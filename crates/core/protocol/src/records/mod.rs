@@ -27,7 +27,7 @@ mod varint;
 mod view;
 mod walk;
 
-pub use builder::{BatchBuilder, BatchOptions, BuildError, recompress};
+pub use builder::{BatchBuilder, BatchOptions, BatchPlace, BuildError, recompress};
 pub use control::{ControlType, EndTxnMarker};
 pub use crc::{crc32_append, crc32c, crc32c_append};
 pub use empty::{correct_empty_batch, correct_empty_batches, placeholder};

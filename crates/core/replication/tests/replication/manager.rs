@@ -15,7 +15,7 @@ use ottla_protocol::{ErrorCode, Records, Uuid};
 use ottla_replication::partition::{Directory, Partition, PartitionName, Unsynced};
 use ottla_replication::{LocalLogs, Partitions, ReplicaManager, ReplicationJob};
 use ottla_runtime::Runtime;
-use ottla_runtime::wait::{Waiter, Wake};
+use ottla_runtime::wait::Waiter;
 use ottla_storage::{Log, OpenLog};
 use ottla_testkit::{MemDisk, log_settings};
 
@@ -254,13 +254,9 @@ fn unsynced_records_are_flushed_when_commits_begin_to_need_an_fsync() {
 
 #[test]
 fn without_a_commit_only_a_change_that_decides_a_waiting_write_wakes_it() {
-    struct Ignored;
-    impl Wake for Ignored {
-        fn wake(&self) {}
-    }
     let Fixture { deps, partition, .. } = Fixture::with_lagging_follower();
     let wakes = |change: &dyn Fn()| {
-        let waiter = Waiter::new(Arc::new(Ignored));
+        let waiter = Waiter::polled();
         partition.on_commit(&waiter);
         change();
         assert_eq!(partition.high_watermark(), Offset(0));

@@ -202,7 +202,7 @@ impl Log {
                 first_dirty: backlog.first_dirty,
                 upper_bound: upper,
                 log_start: self.log_start,
-                aborted: self.aborted_transactions(first, upper)?,
+                aborted: self.reader().aborted_transactions(first, upper)?,
                 producer_ends: producer_ends.collect(),
                 truncations: Arc::clone(&self.sealed_truncations),
                 truncations_seen: self.sealed_truncations.load(Ordering::Acquire),

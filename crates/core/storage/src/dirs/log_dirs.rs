@@ -173,7 +173,7 @@ impl LogDirs {
 
     /// Returns the previous broker epoch if all directories were shut down cleanly in that epoch
     /// (KIP-966). `None` means that the node may have lost acknowledged records. Call this before
-    /// [`LogDirs::take_clean_shutdown`].
+    /// [`CleanShutdown::delete`].
     #[must_use]
     pub fn previous_broker_epoch(&self) -> Option<i64> {
         let mut epochs = self.dirs.iter().map(|dir| {
@@ -186,19 +186,6 @@ impl LogDirs {
         let first = epochs.next().flatten()?;
         let do_all_agree = epochs.all(|epoch| epoch == Some(first));
         do_all_agree.then_some(first)
-    }
-
-    /// Reads and deletes the clean shutdown file of directory `path`. Call this before opening any
-    /// log in the directory.
-    ///
-    /// # Errors
-    /// An I/O error.
-    pub fn take_clean_shutdown(&self, path: &Path) -> Result<Option<CleanShutdown>, DirsError> {
-        let found = CleanShutdown::read(&*self.disk, path)?;
-        if found.is_some() {
-            CleanShutdown::delete(&*self.disk, path)?;
-        }
-        Ok(found)
     }
 
     /// Writes the clean shutdown file to each online directory, and deletes the lock files. All

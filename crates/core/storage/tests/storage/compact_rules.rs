@@ -90,13 +90,13 @@ fn aborted_records_are_removed_before_their_markers() {
     assert_eq!(seen.iter().map(|s| s.offset).collect::<Vec<_>>(), [6, 7, 8, 9]);
     assert_eq!(controls, [(2, Abort), (5, Commit)], "their batches were there until now");
     assert!(headers(&log).iter().all(|header| !header.has_delete_horizon()));
-    assert_eq!(log.aborted_transactions(Offset(0), Offset(10)).unwrap().len(), 1);
+    assert_eq!(log.reader().aborted_transactions(Offset(0), Offset(10)).unwrap().len(), 1);
     clean(&mut log, 10);
     let horizons: Vec<_> = headers(&log).iter().map(BatchHeader::delete_horizon).collect();
     let horizon = Some(Timestamp(T0 + 10 + HOUR));
     assert_eq!(horizons, [horizon, horizon, None, None, None, None]);
     assert_eq!(committed(&log).1, [(2, Abort), (5, Commit)]);
-    assert_eq!(log.aborted_transactions(Offset(0), Offset(10)).unwrap(), []);
+    assert_eq!(log.reader().aborted_transactions(Offset(0), Offset(10)).unwrap(), []);
     assert!(disk.tree().iter().all(|name| !name.ends_with(".txnindex")), "{:?}", disk.tree());
     clean(&mut log, 10 + HOUR);
     assert_eq!(committed(&log).1, []);
@@ -145,7 +145,10 @@ fn a_fully_compacted_segment_keeps_its_last_offset() {
     let got: Vec<_> = headers(&log).iter().map(|h| (h.base_offset.0, h.records_count)).collect();
     assert_eq!(got, [(3, 0), (4, 1)]);
     assert_eq!(committed(&log).0.len(), 1);
-    assert_eq!(log.offset_for_timestamp(Timestamp(T0)).unwrap().unwrap().offset, Offset(4));
+    assert_eq!(
+        log.reader().offset_for_timestamp(Timestamp(T0)).unwrap().unwrap().offset,
+        Offset(4)
+    );
 }
 
 #[test]

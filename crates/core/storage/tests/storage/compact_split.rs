@@ -87,7 +87,7 @@ fn a_split_changes_only_the_segment_boundaries() {
         assert_eq!(report.cut, None, "{context}");
         for log in [&split, &reopened] {
             assert_eq!(raw_from(log, Offset(0)), raw_from(&whole, Offset(0)), "{context}");
-            let aborted = |log: &Log| log.aborted_transactions(Offset(0), end).unwrap();
+            let aborted = |log: &Log| log.reader().aborted_transactions(Offset(0), end).unwrap();
             assert_eq!(aborted(log), aborted(&whole), "{context}");
             model.check(log, &context);
         }

@@ -266,14 +266,15 @@ fn the_clean_shutdown_file_is_deleted_durably_at_startup() {
     let disk = disk.crash_drop_all();
     let dirs = open(&disk, &["/a", "/b"]).unwrap();
     assert_eq!(dirs.previous_broker_epoch(), Some(5));
-    assert_eq!(dirs.take_clean_shutdown(Path::new("/a")).unwrap(), Some(clean));
+    assert_eq!(CleanShutdown::read(&disk, Path::new("/a")).unwrap(), Some(clean));
+    CleanShutdown::delete(&disk, Path::new("/a")).unwrap();
     assert_eq!(disk.crash_drop_all().get("/a/.kafka_cleanshutdown"), None);
-    assert_eq!(dirs.take_clean_shutdown(Path::new("/a")).unwrap(), None);
+    assert_eq!(CleanShutdown::read(&disk, Path::new("/a")).unwrap(), None);
     // The previous broker epoch is unknown if any directory lacks its clean shutdown file.
     assert_eq!(dirs.previous_broker_epoch(), None);
     // Kafka before 3.7 wrote an empty file.
     disk.put("/a/.kafka_cleanshutdown", b"");
-    let old = dirs.take_clean_shutdown(Path::new("/a")).unwrap();
+    let old = CleanShutdown::read(&disk, Path::new("/a")).unwrap();
     assert_eq!(old, Some(CleanShutdown { broker_epoch: None }));
 }
 

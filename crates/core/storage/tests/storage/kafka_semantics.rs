@@ -257,7 +257,8 @@ fn an_abort_marker_and_its_index_entry_are_atomic_on_a_full_disk() {
     assert_eq!(log.last_stable_offset(Offset(1)), Offset(0), "it is open still");
     disk.set_capacity(None);
     log.append_marker(&marker(1, false), false, EPOCH, at(0)).unwrap();
-    let aborted = |log: &Log| log.aborted_transactions(Offset(0), Offset(2)).unwrap().len();
+    let aborted =
+        |log: &Log| log.reader().aborted_transactions(Offset(0), Offset(2)).unwrap().len();
     assert_eq!(aborted(&log), 1);
     log.close(at(0)).unwrap();
     let (log, _) = open(&disk, &config, clean()).unwrap();
@@ -284,7 +285,7 @@ fn a_replicated_abort_marker_and_its_index_entry_are_atomic_on_a_full_disk() {
     assert_eq!(log.log_end_offset(), Offset(1), "the marker is not there without its entry");
     log.append_as_follower(&from(Offset(1)), at(0)).unwrap();
     assert_eq!(log.log_end_offset(), Offset(3));
-    assert_eq!(log.aborted_transactions(Offset(0), Offset(3)).unwrap().len(), 1);
+    assert_eq!(log.reader().aborted_transactions(Offset(0), Offset(3)).unwrap().len(), 1);
 }
 
 /// The index entry of a failed abort must not make a later commit look like an abort.
@@ -299,7 +300,7 @@ fn a_failed_abort_leaves_no_index_entry() {
     log.close(at(0)).unwrap();
     let (mut log, _) = open(&disk, &config, clean()).unwrap();
     log.append_marker(&marker(1, true), false, EPOCH, at(0)).unwrap();
-    assert_eq!(log.aborted_transactions(Offset(0), Offset(2)).unwrap(), []);
+    assert_eq!(log.reader().aborted_transactions(Offset(0), Offset(2)).unwrap(), []);
 }
 
 /// A producer's retry of a truncated batch must not be treated as a duplicate.
@@ -384,13 +385,13 @@ fn transactions_hold_the_last_stable_offset_and_aborts_are_indexed() {
         last_stable_offset: Offset(stable),
     };
     let want = vec![aborted(1, 4, 3)];
-    assert_eq!(log.aborted_transactions(Offset(0), Offset(6)).unwrap(), want);
-    assert_eq!(log.aborted_transactions(Offset(5), Offset(6)).unwrap(), []);
+    assert_eq!(log.reader().aborted_transactions(Offset(0), Offset(6)).unwrap(), want);
+    assert_eq!(log.reader().aborted_transactions(Offset(5), Offset(6)).unwrap(), []);
     flush(&mut log);
     let (log, _) = open(&disk.crash_drop_all(), &small(), unclean(Offset(0))).unwrap();
-    assert_eq!(log.aborted_transactions(Offset(0), Offset(6)).unwrap(), want, "rebuilt");
+    assert_eq!(log.reader().aborted_transactions(Offset(0), Offset(6)).unwrap(), want, "rebuilt");
     let (log, _) = open(&disk.crash_drop_all(), &small(), unclean(Offset(6))).unwrap();
-    assert_eq!(log.aborted_transactions(Offset(0), Offset(6)).unwrap(), want, "kept");
+    assert_eq!(log.reader().aborted_transactions(Offset(0), Offset(6)).unwrap(), want, "kept");
 }
 
 #[test]

@@ -57,7 +57,7 @@ fn timestamps_are_found_at_their_first_record() {
         (591, Some(119)),
         (592, None),
     ] {
-        let found = log.offset_for_timestamp(Timestamp(T0 + target)).unwrap();
+        let found = log.reader().offset_for_timestamp(Timestamp(T0 + target)).unwrap();
         assert_eq!(found.map(|f| f.offset), want.map(Offset), "target {target}");
     }
     assert_eq!(log.reader().max_timestamp().unwrap().map(|f| f.offset), Some(Offset(119)));

@@ -51,7 +51,7 @@ fn a_swap_without_a_transaction_index_drops_the_old_one() {
     disk.put(path(".txnindex"), &[0; 34]);
     disk.put(segment_path(1), &placed(1, "v"));
     let (log, _) = open(&disk, &small(), unclean(Offset(2))).unwrap();
-    assert_eq!(log.aborted_transactions(Offset(0), Offset(2)).unwrap(), []);
+    assert_eq!(log.reader().aborted_transactions(Offset(0), Offset(2)).unwrap(), []);
 }
 
 #[test]

@@ -184,7 +184,10 @@ fn a_compacted_log_is_searched_cleaned_and_deleted_around_a_raised_log_start() {
     assert_eq!(log.reader().max_timestamp().unwrap(), None);
     mirror(&mut log, &[data(FAR), data(FAR + 5), data(FAR + 7), empty(FAR + 9)]).unwrap();
     log.increase_log_start_offset(Offset(FAR + 2));
-    assert_eq!(log.offset_for_timestamp(Timestamp(0)).unwrap().unwrap().offset, Offset(FAR + 5));
+    assert_eq!(
+        log.reader().offset_for_timestamp(Timestamp(0)).unwrap().unwrap().offset,
+        Offset(FAR + 5)
+    );
     log.roll(at(0)).unwrap();
     flush(&mut log);
     let rules = CleanRules { min_dirty_ratio: 0.0, ..<_>::default() };
@@ -208,7 +211,7 @@ fn the_only_valid_control_batch_is_a_marker_without_a_producer() {
     mirror(&mut open_mirror(&disk, &small()), &history).unwrap();
     let log = open_mirror(&disk.crash_keep_all(), &small());
     assert_eq!((log.producer_count(), log.log_end_offset()), (0, Offset(3)));
-    assert_eq!(log.aborted_transactions(Offset(0), Offset(3)).unwrap(), []);
+    assert_eq!(log.reader().aborted_transactions(Offset(0), Offset(3)).unwrap(), []);
 }
 
 #[test]

@@ -24,7 +24,7 @@ fn with_aborts() -> (MemDisk, Log) {
 }
 
 fn aborted(log: &Log) -> Vec<AbortedTxn> {
-    log.aborted_transactions(Offset(0), log.log_end_offset()).unwrap()
+    log.reader().aborted_transactions(Offset(0), log.log_end_offset()).unwrap()
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use ottla_protocol::codec::UnknownTaggedFields;
 use ottla_protocol::messages::DescribeShareGroupOffsetsRequest;
 use ottla_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
@@ -12,47 +11,13 @@ use ottla_protocol::private_tags::{PrivateField, QueueStatus, WaitingRecords};
 
 use super::groups::Group;
 use super::lag::PartitionLag;
-use super::share_waiting::{Waiting, WaitingByPartition};
+use super::share_waiting::WaitingByPartition;
 use crate::failure::{Outcome, check, failed};
 use crate::partition::index_entries;
 use crate::{Cluster, TopicPartition};
 
-/// The deliveries in one partition. The counts of failures begin when its leader starts.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Deliveries {
-    /// The records that members hold.
-    pub in_flight: i64,
-    /// The failed records whose dead letters have yet to be written.
-    pub unwritten_dead_letters: i64,
-    /// The offset at which the records begin that no member has received; `None` while no member fetches.
-    pub undelivered_start: Option<i64>,
-    /// The records whose acquisition lock has expired.
-    pub expired_locks: i64,
-    /// The time since the last of those.
-    pub last_expiry_ms: Option<i64>,
-    /// The dead letters that were written.
-    pub dead_letters: i64,
-    /// The failed records that were archived without a dead letter.
-    pub discarded: i64,
-}
-
 /// A partition is missing if its leader did not report on it.
-pub type DeliveriesByPartition = BTreeMap<TopicPartition, Deliveries>;
-
-impl Deliveries {
-    fn read(fields: &UnknownTaggedFields) -> Option<Self> {
-        let status = QueueStatus::read(fields)?;
-        Some(Self {
-            in_flight: status.in_flight,
-            unwritten_dead_letters: status.unwritten_dead_letters,
-            undelivered_start: status.undelivered_start,
-            expired_locks: status.expired_locks,
-            last_expiry_ms: status.last_expiry_ms,
-            dead_letters: status.dead_letters,
-            discarded: status.discarded,
-        })
-    }
-}
+pub type DeliveriesByPartition = BTreeMap<TopicPartition, QueueStatus>;
 
 impl Cluster {
     /// Adds the reports of the leaders of a share group's partitions to the maps, which keep them if the caller cancels
@@ -68,7 +33,7 @@ impl Cluster {
             return Ok(());
         }
         let idle = rows.iter().filter(|row| row.lag() == Some(0));
-        waiting.extend(idle.map(|row| (row.partition.clone(), Waiting::default())));
+        waiting.extend(idle.map(|row| (row.partition.clone(), WaitingRecords::default())));
         let online = rows.iter().filter(|row| row.end.is_some());
         let partitions: Vec<_> = online.map(|row| row.partition.clone()).collect();
         if partitions.is_empty() {
@@ -78,13 +43,13 @@ impl Cluster {
             let Ok(report) = self.leader_report(leader, &group.id, &partitions).await else {
                 continue;
             };
-            waiting.extend(partitions.into_iter().map(|it| (it, Waiting::default())));
+            waiting.extend(partitions.into_iter().map(|it| (it, WaitingRecords::default())));
             for topic in &report.topics {
                 for part in &topic.partitions {
                     let partition = TopicPartition::new(&*topic.topic_name, part.partition_index);
                     let fields = &part.unknown_tagged_fields;
-                    waiting.extend(Waiting::read(fields).map(|it| (partition.clone(), it)));
-                    deliveries.extend(Deliveries::read(fields).map(|it| (partition, it)));
+                    waiting.extend(WaitingRecords::read(fields).map(|it| (partition.clone(), it)));
+                    deliveries.extend(QueueStatus::read(fields).map(|it| (partition, it)));
                 }
             }
         }

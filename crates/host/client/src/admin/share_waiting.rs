@@ -2,36 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use ottla_protocol::codec::UnknownTaggedFields;
-use ottla_protocol::private_tags::{PrivateField, WaitingRecords};
+use ottla_protocol::private_tags::WaitingRecords;
 
 use super::lag_causes::{LagCause, RecordPosition};
 use crate::TopicPartition;
 use crate::time::show_duration;
 
-/// The waiting records of one partition.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Waiting {
-    /// The number of records.
-    pub count: i64,
-    /// The lowest offset.
-    pub first_offset: i64,
-    /// The time until the next record is due.
-    pub due_ms: i64,
-    /// Whether they fill the window of records in flight, so that no new record is delivered.
-    pub holds_window: bool,
-}
-
 /// The waiting records by partition. A partition is missing if its leader did not report on it.
-pub type WaitingByPartition = BTreeMap<TopicPartition, Waiting>;
-
-impl Waiting {
-    pub(super) fn read(fields: &UnknownTaggedFields) -> Option<Self> {
-        let WaitingRecords { count, first_offset, due_ms, holds_window } =
-            WaitingRecords::read(fields)?;
-        Some(Self { count, first_offset, due_ms, holds_window })
-    }
-}
+pub type WaitingByPartition = BTreeMap<TopicPartition, WaitingRecords>;
 
 /// Describes the waiting records as a cause of lag, if there are any.
 pub(super) fn backoff_cause(found: &WaitingByPartition) -> Option<LagCause> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ottla_protocol::messages::DescribeLogDirsRequest;
 use ottla_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsPartition;
-use ottla_protocol::private_tags::{self, PrivateField};
+use ottla_protocol::private_tags::{PrivateField, RemoteStatus};
 
 use super::health::TAGGED_FIELDS_FROM;
 use super::log_dirs::logs_in;
@@ -18,25 +18,9 @@ use crate::{Cluster, TopicPartition};
 pub struct Tiers {
     /// The size of the broker's local log.
     pub local_bytes: u64,
-    /// `None` from Apache Kafka, from a follower, and from a leader that is loading the remote log metadata.
+    /// The leader's view, up to `remote.log.manager.task.interval.ms` old. It is `None` from Apache Kafka, from a follower,
+    /// and from a leader that is loading the remote log metadata.
     pub remote: Option<RemoteStatus>,
-}
-
-/// A leader's view of a partition's remote segments, up to `remote.log.manager.task.interval.ms` old.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct RemoteStatus {
-    /// The first offset on the local disk.
-    pub local_start_offset: i64,
-    /// The last offset in remote storage, or -1.
-    pub highest_remote_offset: i64,
-    /// The size of the readable remote segments, before compression.
-    pub bytes: u64,
-    /// The number of remote segments, including those that are being copied or deleted.
-    pub segments: u64,
-    /// The size of the sealed segments that are not copied yet.
-    pub copy_lag_bytes: u64,
-    /// The number of sealed segments that are not copied yet.
-    pub copy_lag_segments: u64,
 }
 
 impl Cluster {
@@ -53,7 +37,7 @@ impl Cluster {
         let mut request = DescribeLogDirsRequest { topics, ..Default::default() };
         let version = self.node(leader).await?.version::<DescribeLogDirsRequest>(i16::MAX)?;
         if version >= TAGGED_FIELDS_FROM {
-            private_tags::RemoteStatus::attach_empty(&mut request.unknown_tagged_fields);
+            RemoteStatus::attach_empty(&mut request.unknown_tagged_fields);
         }
         let response = self.call_broker(leader, &request, i16::MAX).await?;
         check(format_args!("log directories of broker {leader}"), response.error_code, None)?;
@@ -63,15 +47,7 @@ impl Cluster {
 }
 
 fn tiers_of(log: &DescribeLogDirsPartition) -> Tiers {
-    let field = private_tags::RemoteStatus::read(&log.unknown_tagged_fields);
-    let remote = field.map(|field| RemoteStatus {
-        local_start_offset: field.local_start_offset,
-        highest_remote_offset: field.highest_remote_offset,
-        bytes: field.bytes,
-        segments: field.segments,
-        copy_lag_bytes: field.copy_lag_bytes,
-        copy_lag_segments: field.copy_lag_segments,
-    });
+    let remote = RemoteStatus::read(&log.unknown_tagged_fields);
     Tiers { local_bytes: u64::try_from(log.partition_size).unwrap_or(0), remote }
 }
 
@@ -95,7 +71,7 @@ mod tests {
         for len in 0..=data.len() {
             let mut log = DescribeLogDirsPartition::default();
             log.unknown_tagged_fields.push(UnknownTaggedField {
-                tag: private_tags::REMOTE_STATUS,
+                tag: RemoteStatus::TAG,
                 data: data[..len].to_vec().into(),
             });
             assert_eq!(tiers_of(&log).remote, (len >= 48).then_some(status), "{len} bytes");

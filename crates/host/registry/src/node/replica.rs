@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 
-use ottla_client::aborted::Aborted;
+use ottla_client::admin::offsets::IsolationLevel;
+use ottla_client::fetched::Walk;
+use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset, Timestamp};
 use ottla_protocol::messages::fetch_response::PartitionData;
-use ottla_protocol::records::{Record, RecordHeader, WalkLimits, batches, records};
-use ottla_protocol::{Records, Uuid};
+use ottla_protocol::records::{Record, RecordHeader, WalkLimits, records};
 
 use super::topic::Leader;
 use crate::record::Key;
@@ -125,24 +126,24 @@ impl Replica {
         own: BrokerId,
         now: Monotonic,
     ) -> Result<Continuity, String> {
-        let mut aborted = Aborted::new(data.aborted_transactions.as_deref());
-        for batch in batches(
-            data.records.as_ref().and_then(Records::as_bytes).map_or(&[][..], |bytes| bytes),
-        ) {
+        let mut walk = Walk::new(data, IsolationLevel::ReadCommitted, LIMITS);
+        loop {
             let end = self.end;
             let corrupt = |error: &dyn std::fmt::Display| {
                 format!("the batch at offset {end} is corrupt: {error}")
             };
-            let batch = batch.map_err(|error| corrupt(&error))?;
-            batch.verify_crc().map_err(|error| corrupt(&error))?;
-            let header = batch.header();
+            let Some(batch) = walk.next_batch(Offset::ZERO).map_err(|error| corrupt(&error))?
+            else {
+                return Ok(Continuity::Intact);
+            };
+            let header = batch.view.header();
             // Compaction has overtaken this copy, and may have removed tombstones that it needs.
             let has_missing_offsets = end.plus(header.records_count.into()) <= header.last_offset();
             if self.is_loaded && has_missing_offsets {
                 return Ok(Continuity::Broken);
             }
-            if !aborted.skips(&batch, &LIMITS) {
-                for record in records(&batch, &LIMITS).map_err(|error| corrupt(&error))? {
+            if batch.is_visible {
+                for record in records(&batch.view, &LIMITS).map_err(|error| corrupt(&error))? {
                     let record = record.map_err(|error| corrupt(&error))?;
                     if record.offset >= self.end {
                         self.apply(&record, own, now);
@@ -152,7 +153,6 @@ impl Replica {
             self.end = header.last_offset().plus(1);
             self.last_epoch = header.partition_leader_epoch;
         }
-        Ok(Continuity::Intact)
     }
 
     fn apply(&mut self, record: &Record<'_>, own: BrokerId, now: Monotonic) {

@@ -36,7 +36,7 @@ impl CommittedView {
     fn of(replica: &Partition, log: &[Vec<u8>]) -> Result<Self, Violation> {
         let state = replica.with_replica(|log, offsets| {
             let start = offsets.log_start.max(log.local_log_start_offset());
-            (start, offsets.last_stable, log.aborted_transactions(start, offsets.log_end))
+            (start, offsets.last_stable, log.reader().aborted_transactions(start, offsets.log_end))
         });
         let (Offset(start), Offset(last_stable), aborted) = state.map_err(unreadable)?;
         let aborted = aborted.map_err(unreadable)?;

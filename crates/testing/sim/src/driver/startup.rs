@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use ottla_broker::{Broker, OpenTask, StartBroker};
 use ottla_config::BrokerConfig;
-use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, write_batches};
+use ottla_metadata::batch::{BATCH_BYTES_MAX, write_batches};
 use ottla_metadata::bootstrap::feature_records;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, Timestamp};
-use ottla_raft::{ControlPlace, ControlRecord, VoterSet, encode_control, snapshot_header};
+use ottla_protocol::records::BatchPlace;
+use ottla_raft::{ControlRecord, VoterSet, encode_control, snapshot_header};
 use ottla_storage::dirs::{LogDirs, OpenDirs};
 use ottla_storage::{Disk, OpenFiles};
 use ottla_testkit::{MemDisk, Rng};
@@ -32,7 +33,7 @@ pub(crate) fn bootstrap(voters: Option<&VoterSet>, features: &[(&str, i16)]) -> 
     let kraft_version = i16::from(voters.is_some());
     let header = snapshot_header(timestamp, kraft_version, voters.unwrap_or(&VoterSet::default()));
     let control = |base, records: &[ControlRecord]| {
-        encode_control(records, ControlPlace { base, epoch, timestamp }).expect("control records")
+        encode_control(records, BatchPlace { base, epoch, timestamp }).expect("control records")
     };
     let mut bytes = control(Offset::ZERO, &header).to_vec();
     let records = feature_records(features);

@@ -1,36 +1,33 @@
 //! Requests that must outlive the failure of any one node, or a broker that lags behind the metadata.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ottla_protocol::ErrorCode;
 
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
-use crate::client::{Address, Cluster, Target, is_retriable};
+use crate::client::{Address, Cluster, Target, is_retriable, retry_if};
 use crate::failure::{Failure, Outcome};
 
 /// One attempt gets this fraction of `--timeout-ms`, which leaves time to try other brokers.
 const ATTEMPT_DIVISOR: u32 = 3;
 /// A node that may be frozen gets this fraction of `--timeout-ms` to respond.
 const PROBE_DIVISOR: u32 = 6;
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Runs an idempotent `call`, and repeats it through other brokers until `--timeout-ms` has passed.
 pub(crate) async fn retry<T>(
     cluster: &mut Cluster,
     mut call: impl AsyncFnMut(&mut Cluster) -> Outcome<T>,
 ) -> Outcome<T> {
-    let (started, timeout) = (Instant::now(), cluster.target.timeout);
-    let mut attempts = 0;
-    loop {
-        match within(cluster, timeout / ATTEMPT_DIVISOR, &mut call).await {
-            Err(failure) if is_transient(&failure) && started.elapsed() < timeout => {
-                attempts += 1;
-                tokio::time::sleep(RETRY_PAUSE).await;
-                reconnect(cluster, attempts).await;
-            }
-            done => return done,
+    let limit = cluster.target.timeout / ATTEMPT_DIVISOR;
+    let mut failures = 0;
+    retry_if(is_transient, cluster.deadline(), async || {
+        if failures > 0 {
+            reconnect(cluster, failures).await;
         }
-    }
+        failures += 1;
+        within(cluster, limit, &mut call).await
+    })
+    .await
 }
 
 /// Runs a `call` to one broker. Returns `None` if that broker is fenced, dead or frozen.
@@ -125,15 +122,7 @@ pub(crate) async fn until_known<T>(
     cluster: &mut Cluster,
     mut request: impl AsyncFnMut(&mut Cluster) -> Outcome<T>,
 ) -> Outcome<T> {
-    let deadline = cluster.deadline();
-    loop {
-        match request(cluster).await {
-            Err(failure) if failure.is_not_found() && Instant::now() < deadline => {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-            done => return done,
-        }
-    }
+    retry_if(Failure::is_not_found, cluster.deadline(), async || request(cluster).await).await
 }
 
 /// Checks, before a listing, that it will include every group or transaction. Only warns if the user may not

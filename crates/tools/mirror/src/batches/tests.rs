@@ -1,3 +1,4 @@
+use ottla_protocol::Records;
 use ottla_protocol::ids::{ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::messages::fetch_response::AbortedTransaction;
 use ottla_protocol::records::Compression;

@@ -5,6 +5,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::time::{Duration, Instant};
 
 use ottla_client::failure::{Outcome, check};
+use ottla_client::fetched::fetched_bytes;
 use ottla_client::{Cluster, TopicPartition};
 use ottla_protocol::Uuid;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -13,7 +14,7 @@ use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
 use ottla_protocol::messages::{FetchRequest, MetadataRequest};
 
 use super::cursor::Cursor;
-use crate::batches::{FETCH_BY_NAME, READ_COMMITTED, fetched_bytes};
+use crate::batches::{FETCH_BY_NAME, READ_COMMITTED};
 use crate::nest;
 
 const MAX_WAIT_MS: i32 = 500;

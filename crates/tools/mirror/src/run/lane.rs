@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use ottla_client::failure::{check, failed};
+use ottla_client::fetched::fetched_bytes;
 use ottla_client::{Cluster, TopicPartition, now_millis};
 use ottla_protocol::Records;
 use ottla_protocol::append_condition::{AppendCondition, CONDITION_FAILED};
@@ -22,7 +23,7 @@ use super::cursor::{Cursor, Halt, Lookup};
 use super::fetcher::{Cursors, Fetcher};
 use super::shared::{Claim, Route, Shared};
 use super::validation::Validation;
-use crate::batches::{Converted, Markers, fetched_bytes};
+use crate::batches::{Converted, Markers};
 use crate::offsets::{self, Bound, Found};
 use crate::{epoch_start, nest, store};
 

@@ -9,7 +9,7 @@ use ottla_coordinator::DeadLetters;
 use ottla_protocol::ids::{Now, Offset};
 use ottla_protocol::records::{BatchView, WalkLimits, batches, records, upconvert_all};
 use ottla_replication::partition::{Isolation, Partition, PartitionError, Read};
-use ottla_runtime::wait::{Waiter, Wake};
+use ottla_runtime::wait::Waiter;
 use ottla_tiered::reader::Poll;
 
 use super::Source;
@@ -213,7 +213,7 @@ impl SharePartitionManager {
     }
 
     fn read_remote(&self, partition: &Arc<Partition>, read: &Read) -> Result<Bytes, String> {
-        let waiter = Waiter::new(Arc::new(NoWake));
+        let waiter = Waiter::polled();
         // Nothing waits for the wake-up, and wait lists drop a spent waiter.
         waiter.spend();
         let reader = self.deps.remote.as_ref().ok_or("this broker has no tiered storage")?;
@@ -223,11 +223,4 @@ impl SharePartitionManager {
             Poll::Throttled(_) => Err("remote reads are throttled".to_owned()),
         }
     }
-}
-
-/// Ignores wake-ups: the source retries its read on a timer.
-struct NoWake;
-
-impl Wake for NoWake {
-    fn wake(&self) {}
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use ottla_broker::jobs::DirectoryWork;
+use ottla_protocol::records::BatchPlace;
 
 const MORE: &str = "/more";
 
@@ -328,7 +329,7 @@ fn a_move_between_directories_drops_what_the_follower_truncated() {
 
 /// A stopped node whose topic `t` has `remote.storage.enable=true`, although the broker has no tiered storage.
 fn with_tiered_topic() -> Cluster {
-    use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, write_batches};
+    use ottla_metadata::batch::{BATCH_BYTES_MAX, write_batches};
     let mut cluster = Cluster::start(1);
     cluster.create("t", &[1]);
     let end = cluster.node(1).broker.image().provenance();

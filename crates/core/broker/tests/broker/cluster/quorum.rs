@@ -1,6 +1,7 @@
 //! The metadata quorum, and brokers that join its cluster.
 
 use super::*;
+use ottla_protocol::records::BatchPlace;
 
 #[test]
 fn a_broker_joins_the_cluster_of_another_controller() {
@@ -393,14 +394,14 @@ fn startup_deletes_partial_snapshots() {
 #[test]
 fn a_follower_fetches_again_after_a_corrupt_batch_or_one_of_a_later_epoch() {
     use m::fetch_response::{FetchableTopicResponse, PartitionData};
-    use ottla_raft::{ControlPlace, ControlRecord, encode_control};
+    use ottla_raft::{ControlRecord, encode_control};
     for is_corrupt in [false, true] {
         let mut cluster = Cluster::start(2);
         cluster.holds = |from, call| from == 2 && is_api(call, ApiKey::Fetch);
         cluster.until(|cluster| !cluster.held.is_empty(), "fetching");
         let broker = cluster.node(2).broker.clone();
         let (base, leader) = (broker.quorum.stats().log_end, broker.quorum.leader("CONTROLLER"));
-        let mut place = ControlPlace { base, epoch: leader.epoch, timestamp: Timestamp(0) };
+        let mut place = BatchPlace { base, epoch: leader.epoch, timestamp: Timestamp(0) };
         place.epoch.0 += i32::from(!is_corrupt);
         let mut batch = encode_control(&[ControlRecord::KRaftVersion(0)], place).unwrap();
         *batch.last_mut().unwrap() ^= u8::from(is_corrupt);

@@ -223,7 +223,8 @@ impl Model {
             }
         }
         for record in visible.iter().step_by(3) {
-            let found = log.offset_for_timestamp(Timestamp(record.timestamp)).unwrap().unwrap();
+            let found =
+                log.reader().offset_for_timestamp(Timestamp(record.timestamp)).unwrap().unwrap();
             assert!(found.offset.0 <= record.offset && found.timestamp.0 >= record.timestamp);
             let slice = log.read(Offset(record.offset), 1, log.log_end_offset(), true).unwrap();
             let bytes = slice.read().unwrap();
@@ -323,7 +324,7 @@ pub(crate) fn raw_from(log: &Log, from: Offset) -> Vec<Vec<u8>> {
 /// abort marker.
 pub(crate) fn committed(log: &Log) -> (Vec<ReadRecord>, Vec<(i64, ControlType)>) {
     let bound = log.last_stable_offset(log.log_end_offset());
-    let mut aborted = log.aborted_transactions(log.log_start_offset(), bound).unwrap();
+    let mut aborted = log.reader().aborted_transactions(log.log_start_offset(), bound).unwrap();
     aborted.sort_by_key(|txn| txn.first_offset);
     let mut aborted = aborted.into_iter().peekable();
     let mut skipped = BTreeSet::new();

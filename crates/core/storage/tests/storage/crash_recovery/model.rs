@@ -157,8 +157,10 @@ impl Model {
     }
 
     fn check_aborted(&self, log: &Log, from: i64, end: i64) -> Result<(), String> {
-        let found =
-            log.aborted_transactions(Offset(from), Offset(end)).map_err(|e| e.to_string())?;
+        let found = log
+            .reader()
+            .aborted_transactions(Offset(from), Offset(end))
+            .map_err(|e| e.to_string())?;
         let found: Vec<_> =
             found.iter().map(|t| (t.producer_id.0, t.first_offset.0, t.last_offset.0)).collect();
         let want: Vec<_> =
@@ -288,7 +290,7 @@ fn check_timestamps(log: &Log, from: i64, kept: &[&Batch]) -> Result<(), String>
     }
     let targets = all.iter().step_by(3).flat_map(|(t, _)| [*t, Timestamp(t.0 + 1)]);
     for target in targets {
-        let found = log.offset_for_timestamp(target).map_err(|e| e.to_string())?;
+        let found = log.reader().offset_for_timestamp(target).map_err(|e| e.to_string())?;
         let want = all.iter().find(|(timestamp, _)| *timestamp >= target);
         if found.map(|f| (f.timestamp, f.offset)) != want.copied() {
             return Err(format!("timestamp {target} leads to {found:?}, want {want:?}"));

@@ -203,7 +203,7 @@ impl Rig {
         &self,
         read: impl Fn(View<'_>) -> Result<T, Stop>,
     ) -> Result<Poll<T>, RemoteReadError> {
-        let waiter = Waiter::new(Arc::<Host>::clone(&self.host));
+        let waiter = Waiter::polled();
         let (downloads, log, lineage) = (&self.downloads, &self.log, &self.lineage);
         poll(|| read(View { downloads, log, lineage, waiter: &waiter }))
     }

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use ottla_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use ottla_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
-use ottla_protocol::private_tags::{OffsetAge, PrivateField};
+use ottla_protocol::private_tags::{OffsetAge, PrivateField, QueueStatus};
 use ottla_security::Operation;
 
 use crate::admin::groups::Group;
 use crate::admin::lag::PartitionLag;
 use crate::admin::offsets::{IsolationLevel, OffsetSpec};
-use crate::admin::share_deliveries::{Deliveries, DeliveriesByPartition};
+use crate::admin::share_deliveries::DeliveriesByPartition;
 use crate::admin::transactions::ActiveProducer;
 use crate::consume::RangeReader;
 use crate::failure::Outcome;
@@ -40,7 +40,7 @@ pub(super) struct Lagging<'a> {
     /// The transaction that is open at the committed offset.
     pub(super) transaction: Option<ActiveProducer>,
     /// The leader's report on a share group.
-    pub(super) deliveries: Option<Deliveries>,
+    pub(super) deliveries: Option<QueueStatus>,
 }
 
 /// The history of a committed offset.

@@ -2,8 +2,7 @@ use super::evidence::{Commits, Lagging, NextRecord};
 use super::rules::Diagnosis;
 use super::*;
 use crate::admin::groups::{CommittedOffset, GroupMember};
-use crate::admin::share_deliveries::Deliveries;
-use crate::admin::share_waiting::Waiting;
+use ottla_protocol::private_tags::{QueueStatus, WaitingRecords};
 
 const END: i64 = 10_000;
 
@@ -153,7 +152,11 @@ fn many_stuck_partitions_take_few_lines() {
 }
 
 /// The causes for a share partition that starts at offset 1000, and whose recent records begin at 7000.
-fn share_causes(deliveries: Deliveries, waiting: Waiting, stable: i64) -> Vec<&'static str> {
+fn share_causes(
+    deliveries: QueueStatus,
+    waiting: WaitingRecords,
+    stable: i64,
+) -> Vec<&'static str> {
     let partition = TopicPartition::new("t", 0);
     let member = GroupMember {
         id: "m".to_owned(),
@@ -195,18 +198,18 @@ fn share_causes(deliveries: Deliveries, waiting: Waiting, stable: i64) -> Vec<&'
 
 #[test]
 fn a_share_partition_is_judged_by_its_undelivered_records() {
-    let at = |offset| Deliveries { undelivered_start: Some(offset), ..Deliveries::default() };
-    let expired = |ms| Deliveries { expired_locks: 9, last_expiry_ms: Some(ms), ..at(2000) };
-    let none = Waiting::default();
-    let one = Waiting { count: 1, ..none };
+    let at = |offset| QueueStatus { undelivered_start: Some(offset), ..QueueStatus::default() };
+    let expired = |ms| QueueStatus { expired_locks: 9, last_expiry_ms: Some(ms), ..at(2000) };
+    let none = WaitingRecords::default();
+    let one = WaitingRecords { count: 1, ..none };
     for (deliveries, waiting, stable, want) in [
         (at(9000), one, END, &["backoff"][..]),
         (at(2000), one, END, &["backoff", "unknown"]),
-        (at(2000), Waiting { holds_window: true, ..one }, END, &["backoff"]),
+        (at(2000), WaitingRecords { holds_window: true, ..one }, END, &["backoff"]),
         (at(2000), one, 2000, &["backoff", "transaction"]),
         (expired(1000), none, END, &["locks"]),
         (expired(3_600_000), none, END, &["unknown"]),
-        (Deliveries { unwritten_dead_letters: 2000, ..at(3000) }, none, END, &["dead-letters"]),
+        (QueueStatus { unwritten_dead_letters: 2000, ..at(3000) }, none, END, &["dead-letters"]),
     ] {
         assert_eq!(share_causes(deliveries, waiting, stable), want, "{deliveries:?} {waiting:?}");
     }

@@ -1,20 +1,18 @@
 //! Iterates over the records that a fetch response has for one partition.
 
-use std::borrow::Cow;
 use std::ops::{ControlFlow, Range};
 
-use ottla_client::aborted::Aborted;
 use ottla_client::admin::offsets::IsolationLevel;
-use ottla_protocol::codec::Records;
+use ottla_client::fetched::{Batch, Walk, fetched_bytes};
 use ottla_protocol::ids::Offset;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::records::{
-    BatchError, BatchHeader, BatchView, Record, RecordError, WalkLimits, entries, records,
-    upconvert,
+    BatchHeader, BatchView, Record, RecordError, WalkLimits, entries, records, upconvert,
 };
 
 /// The size limit of a decompressed batch. It is low because the console shares the broker's memory.
 const INFLATED_BYTES_MAX: u64 = if cfg!(test) { 64 << 10 } else { 32 << 20 };
+const LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: INFLATED_BYTES_MAX };
 
 /// The part of a batch that is visible to a reader.
 pub(super) enum Entry<'a> {
@@ -32,21 +30,11 @@ pub(super) struct Progress {
     pub(super) error: Option<String>,
 }
 
-fn bytes(data: &PartitionData) -> &[u8] {
-    data.records.as_ref().and_then(Records::as_bytes).map_or(&[], |bytes| bytes)
-}
-
-/// Returns a log entry of any message format as a record batch.
-fn as_batch(entry: Result<&[u8], BatchError>) -> Result<Cow<'_, [u8]>, String> {
-    let limits = WalkLimits { inflated_bytes_max: INFLATED_BYTES_MAX };
-    let entry = entry.map_err(|error| error.to_string())?;
-    upconvert(entry, Offset::ZERO, &limits).map_err(|error| error.to_string())
-}
-
 /// The offset after the last complete batch; `None` without one. After a malformed batch it is the largest
 /// offset, so that the caller goes on to [`read`], which reports the error.
 pub(super) fn end_offset(data: &PartitionData) -> Option<i64> {
-    let last = as_batch(entries(bytes(data)).last()?).unwrap_or_default();
+    let last = entries(fetched_bytes(data)).last()?.unwrap_or_default();
+    let last = upconvert(last, Offset::ZERO, &LIMITS).unwrap_or_default();
     Some(BatchView::parse(&last).map_or(i64::MAX, |batch| batch.header().next_offset().0))
 }
 
@@ -61,29 +49,16 @@ pub(super) fn read(
     if end_offset(data).is_none_or(|end| end <= range.start) {
         return read_empty(data, range, isolation);
     }
-    let mut aborted = Aborted::new(data.aborted_transactions.as_deref());
+    let mut walk = Walk::new(data, isolation, LIMITS);
     let mut rest = range.clone();
-    for entry in entries(bytes(data)) {
-        let read = as_batch(entry).and_then(|batch| {
-            let batch = BatchView::parse(&batch).map_err(|error| error.to_string())?;
-            let header = batch.header();
-            rest.start = rest.start.max(header.base_offset.0);
-            if rest.is_empty() {
-                return Ok(ControlFlow::Break(()));
+    while !rest.is_empty() {
+        let read = match walk.next_batch(Offset::ZERO) {
+            Ok(Some(batch)) => {
+                read_batch(&batch, &mut rest, &mut visit).map_err(|it| it.to_string())
             }
-            batch.verify_crc().map_err(|error| error.to_string())?;
-            let limits =
-                WalkLimits { inflated_bytes_max: INFLATED_BYTES_MAX.max(batch.size() as u64) };
-            let is_hidden = match isolation {
-                IsolationLevel::ReadCommitted => aborted.skips(&batch, &limits),
-                IsolationLevel::ReadUncommitted => header.is_control(),
-            };
-            if is_hidden {
-                rest.start = rest.start.max(header.next_offset().0);
-                return Ok(ControlFlow::Continue(()));
-            }
-            read_batch(&batch, &limits, &mut rest, &mut visit).map_err(|error| error.to_string())
-        });
+            Ok(None) => break,
+            Err(error) => Err(error.to_string()),
+        };
         match read {
             Ok(ControlFlow::Continue(())) => {}
             Err(error) if !rest.is_empty() => {
@@ -111,14 +86,20 @@ fn read_empty(data: &PartitionData, range: Range<i64>, isolation: IsolationLevel
 
 /// Visits the entries of one batch that are in `rest`, and moves the start of `rest` past them.
 fn read_batch(
-    batch: &BatchView<'_>,
-    limits: &WalkLimits,
+    batch: &Batch<'_>,
     rest: &mut Range<i64>,
     visit: &mut impl FnMut(Entry<'_>, &BatchHeader) -> ControlFlow<()>,
 ) -> Result<ControlFlow<()>, RecordError> {
-    let header = batch.header();
+    let header = batch.view.header();
+    rest.start = rest.start.max(header.base_offset.0);
+    if rest.is_empty() || !batch.is_visible {
+        rest.start = rest.start.max(header.next_offset().0);
+        return Ok(ControlFlow::Continue(()));
+    }
+    let limits =
+        WalkLimits { inflated_bytes_max: INFLATED_BYTES_MAX.max(batch.view.size() as u64) };
     let (mut unread, mut flow) = (header.base_offset.0, ControlFlow::Continue(()));
-    for record in records(batch, limits)? {
+    for record in records(&batch.view, &limits)? {
         let record = match record {
             Err(RecordError::InflatedTooLarge { .. }) => {
                 if unread < rest.end.min(header.next_offset().0) {

@@ -118,8 +118,9 @@ impl<'a> Sample<'a> {
                 if !(0..(now / MILLISECOND) as i64).contains(&age_ms) {
                     return Offset::ZERO;
                 }
-                let newer =
-                    log.offset_for_timestamp(ottla_protocol::ids::Timestamp(wall.0 - age_ms));
+                let newer = log
+                    .reader()
+                    .offset_for_timestamp(ottla_protocol::ids::Timestamp(wall.0 - age_ms));
                 newer.map_or(Offset::ZERO, |found| found.map_or(offsets.log_end, |it| it.offset))
             };
             Self {

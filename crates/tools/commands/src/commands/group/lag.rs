@@ -3,6 +3,7 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use ottla_protocol::private_tags::QueueStatus;
 use ottla_security::Operation;
 use serde_json::{Value, json};
 
@@ -12,7 +13,7 @@ use crate::client::admin::groups::Group;
 use crate::client::admin::lag::{GroupLag, PartitionLag};
 use crate::client::admin::lag_causes::{LagCause, Observed};
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
-use crate::client::admin::share_deliveries::{Deliveries, DeliveriesByPartition};
+use crate::client::admin::share_deliveries::DeliveriesByPartition;
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::{CLEAR_SCREEN, Format, Out, array, cell, table};
 use crate::runtime::until_signal;
@@ -269,7 +270,7 @@ pub(super) async fn value(group: &Group, lag: &GroupLag, cluster: &mut Cluster) 
     value
 }
 
-fn delivery_fields(report: Option<&Deliveries>) -> impl Iterator<Item = (String, Value)> {
+fn delivery_fields(report: Option<&QueueStatus>) -> impl Iterator<Item = (String, Value)> {
     let fields = [
         ("in_flight", report.map(|it| it.in_flight)),
         ("expired_locks", report.map(|it| it.expired_locks)),

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use ottla_protocol::messages::describe_quorum_response::PartitionData;
 
 use super::members::{SILENCE_MS, leader_time};
-use crate::client::{Address, Cluster, Target};
+use crate::client::{Address, Cluster, Target, retry_if};
 use crate::failure::{Failure, Outcome};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -161,14 +161,8 @@ impl Observer {
 }
 
 /// Repeats `attempt` until it succeeds. After `deadline`, but not before [`POLL_TIMEOUT`], returns its failure.
-async fn poll<T>(deadline: Instant, mut attempt: impl AsyncFnMut() -> Outcome<T>) -> Outcome<T> {
-    let deadline = deadline.max(Instant::now() + POLL_TIMEOUT);
-    loop {
-        match attempt().await {
-            Err(_) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
-            result => return result,
-        }
-    }
+async fn poll<T>(deadline: Instant, attempt: impl AsyncFnMut() -> Outcome<T>) -> Outcome<T> {
+    retry_if(|_| true, deadline.max(Instant::now() + POLL_TIMEOUT), attempt).await
 }
 
 #[cfg(test)]

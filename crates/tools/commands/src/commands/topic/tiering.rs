@@ -141,7 +141,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::client::admin::tiering::RemoteStatus;
+    use ottla_protocol::private_tags::RemoteStatus;
 
     #[test]
     fn a_total_is_unknown_if_one_leader_does_not_report() {
