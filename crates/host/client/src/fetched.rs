@@ -7,7 +7,7 @@ use ottla_protocol::codec::Records;
 use ottla_protocol::ids::Offset;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::records::{
-    BatchView, BuildError, EndTxnMarker, WalkLimits, entries, magic_of, upconvert,
+    BatchView, BuildError, ControlType, WalkLimits, entries, magic_of, records, upconvert,
 };
 
 use crate::admin::offsets::IsolationLevel;
@@ -51,6 +51,12 @@ impl<'a> Walk<'a> {
         Self { rest, current: Cow::default(), limits, aborted_ahead, aborting }
     }
 
+    /// Returns the base offset that the next batch claims, even if it is corrupt. The old message formats have none.
+    pub fn next_base_offset(&self) -> Option<Offset> {
+        let entry = entries(self.rest).next()?.ok()?;
+        Some(BatchView::parse(entry).ok()?.header().base_offset)
+    }
+
     /// Returns the next batch, or `None` at the end or at a partial batch. A converted batch starts at or after `from`.
     ///
     /// # Errors
@@ -66,11 +72,76 @@ impl<'a> Walk<'a> {
         while let Some((_, producer)) = self.aborted_ahead.pop_if(has_begun) {
             self.aborting.insert(producer);
         }
-        if EndTxnMarker::from_batch(&view).is_some_and(|marker| !marker.committed) {
+        if header.is_control() && control_type(&view, &self.limits) == Some(ControlType::Abort) {
             self.aborting.remove(&header.producer_id.0);
         }
         let is_aborted = header.is_transactional() && self.aborting.contains(&header.producer_id.0);
         let is_visible = !header.is_control() && !is_aborted;
         Ok(Some(Batch { view, is_visible, is_legacy: magic_of(entry) < Some(2) }))
+    }
+}
+
+/// Reads only the key, as Kafka's consumer does. Some brokers write markers without a value.
+fn control_type(batch: &BatchView<'_>, limits: &WalkLimits) -> Option<ControlType> {
+    let record = records(batch, limits).ok()?.next()?.ok()?;
+    ControlType::from_key(record.key.as_deref()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::ids::{ProducerEpoch, ProducerId, Timestamp};
+    use ottla_protocol::messages::fetch_response::AbortedTransaction;
+    use ottla_protocol::records::{BatchBuilder, BatchOptions};
+
+    use super::*;
+
+    const LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 1024 };
+
+    /// A batch of producer 7 with one record, which has no value.
+    fn batch(offset: i64, marker: Option<ControlType>) -> Vec<u8> {
+        let mut builder = BatchBuilder::new(BatchOptions {
+            base_offset: Offset(offset),
+            transactional: true,
+            control: marker.is_some(),
+            producer_id: ProducerId(7),
+            producer_epoch: ProducerEpoch(0),
+            base_sequence: if marker.is_some() { -1 } else { 0 },
+            ..BatchOptions::default()
+        });
+        let key = marker.map(ControlType::key);
+        builder.append(Timestamp(1), key.as_ref().map(|key| &key[..]), None).unwrap();
+        builder.build().unwrap()
+    }
+
+    fn fetched(log: Vec<u8>) -> PartitionData {
+        let aborted = AbortedTransaction { producer_id: 7, first_offset: 0, ..Default::default() };
+        PartitionData {
+            records: Some(Records::Bytes(log.into())),
+            aborted_transactions: Some(vec![aborted]),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn an_abort_marker_without_a_value_ends_its_transaction() {
+        let (abort, commit) = (Some(ControlType::Abort), Some(ControlType::Commit));
+        let data =
+            fetched([batch(0, None), batch(5, abort), batch(6, None), batch(9, commit)].concat());
+        let mut walk = Walk::new(&data, IsolationLevel::ReadCommitted, LIMITS);
+        let mut visible = Vec::new();
+        while let Some(batch) = walk.next_batch(Offset::ZERO).unwrap() {
+            visible.push(batch.is_visible);
+        }
+        assert_eq!(visible, [false, false, true, false]);
+    }
+
+    #[test]
+    fn a_corrupt_batch_still_has_a_base_offset() {
+        let mut log = batch(30, None);
+        *log.last_mut().unwrap() ^= 1;
+        let data = fetched(log);
+        let mut walk = Walk::new(&data, IsolationLevel::ReadUncommitted, LIMITS);
+        assert_eq!(walk.next_base_offset(), Some(Offset(30)));
+        assert!(walk.next_batch(Offset::ZERO).is_err());
     }
 }

@@ -287,7 +287,9 @@ impl Producer {
             return Ok(());
         }
         let may_create = topic_wait.is_some();
-        let deadline = Instant::now() + topic_wait.unwrap_or(cluster.target.timeout);
+        // A wait that is shorter than the pause between attempts still gets a second attempt.
+        let wait = topic_wait.map_or(cluster.target.timeout, |wait| wait + crate::RETRY_PAUSE);
+        let deadline = Instant::now() + wait;
         let may_appear = |it: &Failure| is_retriable(it) || (may_create && it.is_not_found());
         let found = crate::retry_if(may_appear, deadline, async || {
             let mut all = cluster.topic_metadata(&[topic.to_owned()], may_create).await?;

@@ -98,7 +98,9 @@ fn parse_iso_time(text: &str) -> Option<i64> {
     }
     let time = pieces.date().to_datetime(pieces.time().unwrap_or_default());
     let offset = pieces.to_numeric_offset().unwrap_or(Offset::UTC);
-    Some(offset.to_timestamp(time).ok()?.as_millisecond())
+    // A `Timestamp` would end before 9999-12-31, which people write for "no end".
+    let epoch = offset.to_datetime(Timestamp::UNIX_EPOCH);
+    time.duration_since(epoch).as_millis().try_into().ok()
 }
 
 /// The syntax of ISO 8601 durations in `java.time.Duration`, such as `PT1H30M`, plus weeks, which Java lacks.
@@ -167,9 +169,11 @@ pub fn parse_duration(text: &str) -> Result<i64, String> {
 }
 
 fn short_duration(text: &str) -> Option<i64> {
-    // `M` could mean months.
-    let text = Some(text).filter(|text| !text.contains('M'))?.to_ascii_lowercase();
-    let span: Span = text.parse().ok()?;
+    // `M` could mean months, and a comma or a point could separate thousands.
+    if text.chars().any(|c| c == 'M' || !c.is_ascii_alphanumeric()) {
+        return None;
+    }
+    let span: Span = text.to_ascii_lowercase().parse().ok()?;
     let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
     let is_valid = !duration.is_negative() && duration.subsec_nanos() % 1_000_000 == 0;
     duration.as_millis().try_into().ok().filter(|_| is_valid)
@@ -200,6 +204,7 @@ mod tests {
             ("2019-12-31T22:30-0130", Some(1_577_836_800_000)),
             ("2020-02-29 12:34", Some(1_582_979_640_000)),
             ("1577836800000", Some(1_577_836_800_000)),
+            ("9999-12-31T23:59:59Z", Some(253_402_300_799_000)),
             ("0", Some(0)),
             ("20200101", None),
             ("1577836800", None),
@@ -263,7 +268,10 @@ mod tests {
             ("1M", None),
             ("1mo", None),
             ("1h ago", None),
-            ("1.5h", Some(5_400_000)),
+            ("1.5h", None),
+            ("604,800s", None),
+            ("60.000ms", None),
+            ("6 m", None),
             ("P1M", None),
             ("P1Y", None),
             ("P2W", Some(14 * DAY_MS)),

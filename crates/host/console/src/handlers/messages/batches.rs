@@ -52,6 +52,7 @@ pub(super) fn read(
     let mut walk = Walk::new(data, isolation, LIMITS);
     let mut rest = range.clone();
     while !rest.is_empty() {
+        rest.start = rest.start.max(walk.next_base_offset().unwrap_or(Offset::ZERO).0);
         let read = match walk.next_batch(Offset::ZERO) {
             Ok(Some(batch)) => {
                 read_batch(&batch, &mut rest, &mut visit).map_err(|it| it.to_string())
