@@ -9,7 +9,7 @@ import time
 from collections import Counter
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import AcknowledgeType, Producer
 
 from harness import install
 from harness.admin import create_topic
@@ -68,6 +68,27 @@ def test_a_share_groups_records_return_with_their_bytes_and_count_their_redrives
         assert [content(copy) for copy in copies] == [content({**it, "headers": [*it["headers"], (COUNT, count)]}) for it in originals]
         assert min(copy["timestamp"] for copy in copies) >= started - 1
     assert redrive(bootstrap, queue.dead_letters, "--confirm", queue.topic)[0]["written"] == 0
+
+
+@pytest.mark.ottla_only("the internal dead-letter topic")
+def test_the_internal_topic_has_one_progress_for_each_group_and_origin(bootstrap):
+    internal = "__share_group_dead_letters"
+    settings = {"errors.deadletterqueue.topic.name": "", "share.delivery.count.limit": "2"}
+    first, second = Queue(bootstrap, "exhausted-a", settings), Queue(bootstrap, "exhausted-b", settings)
+
+    def exhaust(queue, pointers):
+        produce(bootstrap, queue.topic, [{"value": b"task"}])
+        released = []
+        queue.work(lambda task: released.append(task) or AcknowledgeType.RELEASE, lambda: len(released) == 2)
+        until("the internal topic", lambda: internal in str(ottla(bootstrap, "topic", "list", "--internal")))
+        until("the pointer", lambda: len(read(bootstrap, internal)) == pointers)
+
+    for pointers, queue in enumerate([first, second, first], 1):
+        exhaust(queue, pointers)
+    assert "needs --confirm" in redrive(bootstrap, internal, "--group", first.group, code=2)[1]
+    runs = [(first, second, 0), (first, first, 2), (second, second, 1), (first, first, 0)]
+    for group, origin, written in runs:
+        assert redrive(bootstrap, internal, "--group", group.group, "--confirm", origin.topic)[0]["written"] == written
 
 
 def test_without_the_original_a_copy_lacks_its_headers_and_a_reference_fails(bootstrap):

@@ -109,7 +109,8 @@ def test_a_queue_shows_its_tasks_and_its_failures(broker):
     group = describe(queue)
     assert HOUR_MS < group["queue"].pop("oldest_ms") < 2 * HOUR_MS
     assert group["queue"] == {"in_flight": 0, "waiting": 1, "expired_locks": 1, "dead_letters": 1, "discarded": 0,
-                              "dead_letter_topic": queue.dead_letters, "dead_letter_problem": None}
+                              "dead_letter_topic": queue.dead_letters, "dead_letter_problem": None,
+                              "dead_letter_fallback": "__share_group_dead_letters"}
     assert (group["partitions"][0]["committed"], [cause["cause"] for cause in group["causes"]][:2]) == (1, ["locks", "backoff"])
     assert [metric(broker, queue, name) for name in ("dead_letters_total", "discarded_records_total")] == [[1], [0]]
     eventually("the worker's departure", lambda: describe(queue)["state"], "Empty")

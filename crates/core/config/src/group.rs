@@ -53,6 +53,8 @@ pub struct GroupConfig {
     pub share_dead_letter_topic: String,
     /// `errors.deadletterqueue.copy.record.enable`.
     pub share_dead_letter_copies: bool,
+    /// `ottla.share.dead.letters.fallback.enable`.
+    pub share_dead_letter_fallback: bool,
     /// `share.renew.acknowledge.enable`.
     pub share_renew_acknowledge: bool,
     /// `streams.initial.rebalance.delay.ms`.
@@ -177,6 +179,8 @@ impl GroupConfig {
             share_dead_letter_topic: text("errors.deadletterqueue.topic.name"),
             share_dead_letter_copies: own("errors.deadletterqueue.copy.record.enable")
                 == Some(Value::Bool(true)),
+            share_dead_letter_fallback: own("ottla.share.dead.letters.fallback.enable")
+                != Some(Value::Bool(false)),
             share_renew_acknowledge: own("share.renew.acknowledge.enable")
                 != Some(Value::Bool(false)),
             streams_initial_rebalance_delay_ms: int("streams.initial.rebalance.delay.ms"),
@@ -238,7 +242,7 @@ pub fn validate_group(overrides: &Settings, broker: &BrokerConfig) -> Result<(),
     }
     validate_assignor(overrides, broker)?;
     let ShareRetryConfig { initial_ms, max_ms } = ShareRetryConfig::new(overrides, broker);
-    if initial_ms > max_ms {
+    if initial_ms > max_ms && overrides.contains_key(RETRY_BACKOFF) {
         return Err(ConfigError::conflict(format!(
             "{RETRY_BACKOFF}={initial_ms} must not exceed {RETRY_BACKOFF_MAX}={max_ms}"
         )));
@@ -289,7 +293,7 @@ const RETRY_BACKOFF_MAX: &str = "ottla.share.retry.backoff.max.ms";
 /// The settings that delay the records which the members of a share group release.
 #[derive(Clone, Copy, Debug)]
 pub struct ShareRetryConfig {
-    /// `ottla.share.retry.backoff.ms`.
+    /// `ottla.share.retry.backoff.ms`; -1 for the default, which spares the first retry.
     pub initial_ms: i64,
     /// `ottla.share.retry.backoff.max.ms`.
     pub max_ms: i64,
@@ -400,6 +404,7 @@ mod tests {
             share_record_lock_duration_ms: 30_000,
             share_dead_letter_topic: String::new(),
             share_dead_letter_copies: false,
+            share_dead_letter_fallback: true,
             share_renew_acknowledge: true,
             streams_initial_rebalance_delay_ms: 3000,
             streams_num_standby_replicas: 0,
@@ -426,7 +431,7 @@ mod tests {
             ("0", "1", true),
             ("900000", "900000", true),
             ("2000", "1999", false),
-            ("-1", "1000", false),
+            ("-2", "1000", false),
             ("1000", "900001", false),
         ] {
             let set = settings(&[(RETRY_BACKOFF, initial), (RETRY_BACKOFF_MAX, max)]);

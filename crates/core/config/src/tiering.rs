@@ -101,6 +101,7 @@ pub fn may_be_tiered(topic: &str) -> bool {
         "__consumer_offsets"
             | "__transaction_state"
             | "__share_group_state"
+            | "__share_group_dead_letters"
             | "__cluster_metadata"
             | REMOTE_LOG_METADATA_TOPIC
     )

@@ -18,7 +18,10 @@ impl Default for TopicSettings {
 impl TopicSettings {
     /// Returns the settings of a topic without overrides.
     pub fn defaults(broker: &BrokerConfig) -> Self {
-        Self::from_rows(|row| default_of(row, broker))
+        let mut config = Self::from_rows(|row| default_of(row, broker));
+        config.is_sync_disabled =
+            broker.is_set("log.flush.interval.messages") && config.flush_messages == i64::MAX;
+        config
     }
 
     /// Applies a topic's overrides. An invalid override, which only an older or a Kafka controller can have stored,
@@ -34,6 +37,9 @@ impl TopicSettings {
             let (value, problem) = row.parse_stored(text);
             if let Some(value) = value {
                 config.set(row, &value);
+                if row.name == "flush.messages" {
+                    config.is_sync_disabled = config.flush_messages == i64::MAX;
+                }
             }
             let warning = |problem| Warning::new(unreadable("a topic setting", row, &problem));
             warnings.extend(problem.map(warning));
@@ -120,6 +126,24 @@ mod tests {
             assert_eq!(Kind::Broker.find(name).unwrap().ty, row.ty, "{name}");
             let is_converted = TopicSettings::converted_default(row, &broker(&[])).is_some();
             assert_eq!(is_converted, row.synonyms.len() > 1, "`default =` of {}", row.name);
+        }
+    }
+
+    #[test]
+    fn only_an_explicit_highest_flush_messages_disables_syncs() {
+        const MAX: &str = "9223372036854775807";
+        let on_broker = |value| [("log.flush.interval.messages", value)];
+        for (at_broker, at_topic, is_disabled) in [
+            (&[][..], &[][..], false),
+            (&on_broker(MAX), &[], true),
+            (&on_broker("1000"), &[], false),
+            (&[("log.flush.interval.ms", MAX)], &[("flush.ms", MAX)], false),
+            (&[], &[("flush.messages", MAX)], true),
+            (&on_broker(MAX), &[("flush.messages", "1000")], false),
+            (&[], &[("flush.messages", "never")], false),
+        ] {
+            let (topic, _) = TopicSettings::defaults(&broker(at_broker)).with(&settings(at_topic));
+            assert_eq!(topic.is_sync_disabled, is_disabled, "{at_broker:?} {at_topic:?}");
         }
     }
 

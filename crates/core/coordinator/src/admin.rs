@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::ids::Now;
+use ottla_protocol::ids::{Now, Timestamp};
 use ottla_protocol::messages::delete_groups_response::DeletableGroupResult;
 use ottla_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use ottla_protocol::messages::list_groups_response::ListedGroup;
@@ -171,7 +171,7 @@ impl GroupCoordinatorShard {
                     // Also remove offsets of deleted topics, because a transaction can commit an
                     // offset after the topic was deleted.
                     let is_removable = self.topics.is_deleted(committed.topic_id)
-                        || (!subscribed && self.is_expired(classic, committed, now));
+                        || (!subscribed && self.is_expired(id, committed, now));
                     if is_removable && !offsets.is_pending(topic, *partition) {
                         records.push(records::offset_tombstone(id, topic, *partition));
                     } else {
@@ -192,13 +192,27 @@ impl GroupCoordinatorShard {
 
     /// Whether a committed offset has expired, given that the group does not subscribe to its
     /// topic.
-    fn is_expired(&self, classic: Option<&ClassicGroup>, committed: &Committed, now: Now) -> bool {
-        let Some(since) = retention_start(classic, committed) else { return false };
+    fn is_expired(&self, id: &str, committed: &Committed, now: Now) -> bool {
+        if self.is_expiry_suspended {
+            return false;
+        }
+        let Some(since) = retention_start(self.groups.get(id), committed) else { return false };
+        let since = self.empty_since(id).map_or(since, |empty| since.max(empty.0));
         if committed.expire_timestamp != -1 {
             now.wall.0 >= committed.expire_timestamp
         } else {
             now.wall.0.saturating_sub(since) >= self.config.offsets_retention_ms
         }
+    }
+
+    /// Returns when a consumer or streams group lost its last member. Kafka counts its retention from each commit,
+    /// so a short restart there deletes the offsets of idle partitions.
+    fn empty_since(&self, id: &str) -> Option<Timestamp> {
+        if let Some(group) = self.consumers.get(id) {
+            return group.is_empty().then_some(group.epochs.changed_at);
+        }
+        let group = self.streams.get(id)?;
+        group.is_empty().then_some(group.epochs.changed_at)
     }
 }
 

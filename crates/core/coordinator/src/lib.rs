@@ -10,9 +10,6 @@
 //! - `GroupCoordinatorShard`: the machine of `__consumer_offsets`; handles a `GroupOperation`.
 //! - `TransactionCoordinatorShard`: the machine of `__transaction_state`; handles a `TransactionOperation`.
 //! - `ShareCoordinatorShard`: the machine of `__share_group_state`; handles a `ShareStateOperation`.
-//!
-//! These three grow with Kafka, so only the workspace may use them. Other programs use their stable wrappers:
-//! [`GroupShard`], [`TransactionShard`] and [`ShareStateShard`].
 
 mod admin;
 mod assigned;

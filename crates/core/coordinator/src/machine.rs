@@ -10,7 +10,9 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, ProducerEpoch, ProducerId};
+use ottla_protocol::ids::{
+    LeaderEpoch, Monotonic, Now, Offset, ProducerEpoch, ProducerId, Timestamp,
+};
 
 use crate::records::ReplayError;
 
@@ -54,6 +56,13 @@ pub trait Machine: Debug + Send + Sized {
     /// runtime calls this before each command, tick or transaction marker. If it is never called,
     /// all replayed records count as committed.
     fn set_position(&mut self, _position: LogPosition) {}
+
+    /// Tells the state machine whether the wall clock is too doubtful to delete state because of its age. The
+    /// runtime calls this before each [`Machine::tick`].
+    fn set_expiry_suspended(&mut self, _is_suspended: bool) {}
+
+    /// Tells the state machine the timestamp of the batch whose records it replays next.
+    fn set_batch_time(&mut self, _time: Timestamp) {}
 
     /// Whether the response to `command` can be sent without waiting for earlier records to commit.
     /// Applies only if the command itself writes no records.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::ids::Now;
+use ottla_protocol::ids::{Now, Timestamp};
 
 use crate::commit::Committer;
 use crate::timers::{Timer, Timers};
@@ -33,11 +33,18 @@ pub(crate) struct GroupEpochs {
     /// The time at which the target assignment was computed, in Unix milliseconds. With 0, the next
     /// target assignment does not wait for the assignment interval.
     pub(crate) assigned_at: i64,
+    /// The timestamp of the record with the group epoch. In an empty group, the last member left at that time.
+    pub(crate) changed_at: Timestamp,
 }
 
 impl Default for GroupEpochs {
     fn default() -> Self {
-        Self { group: INITIAL_GROUP_EPOCH, assignment: INITIAL_GROUP_EPOCH, assigned_at: 0 }
+        Self {
+            group: INITIAL_GROUP_EPOCH,
+            assignment: INITIAL_GROUP_EPOCH,
+            assigned_at: 0,
+            changed_at: Timestamp::NONE,
+        }
     }
 }
 

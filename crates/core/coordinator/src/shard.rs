@@ -88,6 +88,10 @@ pub struct GroupCoordinatorShard {
     /// The sum of `ClassicGroup::waiting` over all classic groups.
     waiting: usize,
     is_loaded: bool,
+    /// See [`Machine::set_expiry_suspended`].
+    pub(crate) is_expiry_suspended: bool,
+    /// See [`Machine::set_batch_time`].
+    batch_time: Timestamp,
     /// The time at which the current command or timer is handled. `replay` has no time argument, so
     /// it uses this time to schedule timers.
     now: Now,
@@ -122,6 +126,8 @@ impl Machine for GroupCoordinatorShard {
             changed: Uncommitted::default(),
             waiting: 0,
             is_loaded: false,
+            is_expiry_suspended: false,
+            batch_time: Timestamp::NONE,
             now: Now { monotonic: Monotonic(0), wall: Timestamp::NONE },
             finished_at: Monotonic(0),
         }
@@ -317,6 +323,14 @@ impl Machine for GroupCoordinatorShard {
         self.timers.next()
     }
 
+    fn set_expiry_suspended(&mut self, is_suspended: bool) {
+        self.is_expiry_suspended = is_suspended;
+    }
+
+    fn set_batch_time(&mut self, time: Timestamp) {
+        self.batch_time = time;
+    }
+
     fn replay(
         &mut self,
         record: &LogRecord,
@@ -340,6 +354,7 @@ impl Machine for GroupCoordinatorShard {
         if let Some(group) = assigned_group(&entry) {
             self.assigned = Some(group.clone());
         }
+        let new_epoch = group_with_new_epoch(&entry).cloned();
         let observed = if self.is_loaded { self.observe(&entry) } else { None };
         match entry {
             Entry::Offset(key, Some(value)) => {
@@ -352,6 +367,10 @@ impl Machine for GroupCoordinatorShard {
             Entry::Share(group, change) => self.replay_share(group, change),
             Entry::Streams(group, change) => self.replay_streams(group, change),
             Entry::Unknown => {}
+        }
+        let batch_time = self.batch_time;
+        if let Some(epochs) = new_epoch.and_then(|id| self.epochs_mut(&id)) {
+            epochs.changed_at = batch_time;
         }
         if let Some(record) = observed {
             self.observe_replayed(record);
@@ -468,6 +487,15 @@ impl Machine for GroupCoordinatorShard {
     fn fail_uncommitted(response: &mut GroupResponse, error: ErrorCode) {
         response.clear_membership_errors();
         response.fail(error);
+    }
+}
+
+/// Returns the consumer or streams group whose group epoch this record sets.
+fn group_with_new_epoch(entry: &Entry) -> Option<&ByteString> {
+    match entry {
+        Entry::Consumer(group, Change::Group(Some(_)))
+        | Entry::Streams(group, streams::Change::Group(Some(_))) => Some(group),
+        _ => None,
     }
 }
 

@@ -17,8 +17,13 @@ const FULL_BYTES: u64 = 1 << 20;
 const LOW_BYTES: u64 = 5 << 30;
 const LOW_PERCENT: u64 = 5;
 
-const INTERNAL_TOPICS: [&str; 4] =
-    ["__consumer_offsets", "__transaction_state", "__share_group_state", REMOTE_LOG_METADATA];
+const INTERNAL_TOPICS: [&str; 5] = [
+    "__consumer_offsets",
+    "__transaction_state",
+    "__share_group_state",
+    "__share_group_dead_letters",
+    REMOTE_LOG_METADATA,
+];
 const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
 /// The default replication factor of the internal topics.
 const INTERNAL_REPLICAS: usize = 3;

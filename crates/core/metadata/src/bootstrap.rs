@@ -1,6 +1,7 @@
 //! Builds the first metadata records of a new cluster, like Kafka's `BootstrapMetadata` and
 //! `ActivationRecordsGenerator`.
 
+use crate::replication_defaults;
 use ottla_protocol::messages as m;
 
 use crate::features::{
@@ -40,11 +41,11 @@ pub fn feature_records(levels: &[(&str, i16)]) -> Vec<VersionedRecord> {
 /// `bootstrap` records, wrapped in a metadata transaction if metadata.version supports that.
 ///
 /// If ELR is enabled, an extra record makes the static `min_insync_replicas` the cluster-wide
-/// default, so that all nodes use the same value.
+/// default, so that all nodes use the same value. Without a static value, another record lets the third broker raise it.
 #[must_use]
 pub fn initial_records(
     bootstrap: &[VersionedRecord],
-    min_insync_replicas: i32,
+    min_insync_replicas: Option<i32>,
 ) -> Vec<VersionedRecord> {
     use ottla_protocol::MetadataRecord::FeatureLevel;
     let level_of = |name: &str| {
@@ -56,9 +57,12 @@ pub fn initial_records(
     let version = level_of(METADATA_VERSION).map_or(MetadataVersion::MINIMUM, MetadataVersion);
     let mut records = bootstrap.to_vec();
     if level_of(ELR_VERSION).is_some_and(|level| level > 0) {
-        let value = min_insync_replicas.to_string();
+        let value = min_insync_replicas.unwrap_or(1).to_string();
         let default = ConfigResource::default_broker();
         records.push(default.config_record("min.insync.replicas", Some(&value)));
+    }
+    if min_insync_replicas.is_none() {
+        records.push(replication_defaults::mark_pending());
     }
     if version.has_transactions() {
         let begin =

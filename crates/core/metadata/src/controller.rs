@@ -8,6 +8,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::wall_clocks::WallClocks;
 use ottla_config::BrokerConfig;
 use ottla_protocol::MetadataRecord;
 use ottla_protocol::ids::{BrokerId, Monotonic, Now, Offset};
@@ -45,8 +46,8 @@ pub struct ControllerConfig {
     pub kraft_version: i16,
     /// The default partition count of a new topic (`num.partitions`).
     pub default_partitions: i32,
-    /// The default replication factor of a new topic (`default.replication.factor`).
-    pub default_replication_factor: i16,
+    /// The default replication factor of a new topic (`default.replication.factor`), if it is set.
+    pub default_replication_factor: Option<i16>,
     /// The static value of `min.insync.replicas`.
     pub min_insync_replicas: i32,
     /// The static value of `unclean.leader.election.enable`.
@@ -86,8 +87,9 @@ impl ControllerConfig {
             cluster_id: cluster_id.to_owned(),
             kraft_version,
             default_partitions: small("num.partitions"),
-            default_replication_factor: i16::try_from(small("default.replication.factor"))
-                .unwrap_or(i16::MAX),
+            default_replication_factor: broker
+                .is_set("default.replication.factor")
+                .then(|| i16::try_from(small("default.replication.factor")).unwrap_or(i16::MAX)),
             min_insync_replicas: small("min.insync.replicas"),
             unclean_election: unclean,
             session_timeout: millis("broker.session.timeout.ms"),
@@ -112,6 +114,7 @@ pub struct Controller {
     detector: Detector,
     disks: Disks,
     read_failures: ReadFailures,
+    clocks: WallClocks,
     recovery: Recovery,
     healer: Healer,
     active: bool,
@@ -137,6 +140,7 @@ impl Controller {
             detector: Detector::default(),
             disks: Disks::default(),
             read_failures: ReadFailures::default(),
+            clocks: WallClocks::default(),
             recovery: Recovery::default(),
             healer: Healer::default(),
             active: false,
@@ -194,6 +198,7 @@ impl Controller {
             detector: &mut self.detector,
             disks: &mut self.disks,
             read_failures: &mut self.read_failures,
+            clocks: &mut self.clocks,
             recovery: &mut self.recovery,
             healer: &mut self.healer,
             ctx,

@@ -50,6 +50,11 @@ pub const SUPPORTED_FEATURES: &[Feature] = &[
 /// is never finalized, and ApiVersions omits it.
 pub const TOPIC_LIMITS: Feature = feature("ottla.topic.limits.version", 0, 1);
 
+/// The feature that a node lists in its registration if it knows [`crate::names::DEAD_LETTERS_TOPIC`]. It is never
+/// finalized.
+pub const DEAD_LETTER_FALLBACK: Feature =
+    Feature { name: "ottla.dead.letters.version", min: 0, max: 1 };
+
 /// The feature with this name.
 #[must_use]
 pub fn find(name: &str) -> Option<Feature> {

@@ -28,6 +28,7 @@ mod healing;
 mod heartbeats;
 mod image;
 mod loader;
+mod log_lineage;
 mod log_report;
 mod metadata_end;
 pub mod mirror;
@@ -42,6 +43,7 @@ mod recovery_history;
 #[cfg(test)]
 mod released_fields;
 mod remote_tombstones;
+mod replication_defaults;
 mod restored_topic;
 #[cfg(test)]
 mod scale_tests;
@@ -50,6 +52,7 @@ mod storage_report;
 mod synced_topics;
 mod tokens;
 mod unreadable_replicas;
+mod wall_clocks;
 
 pub use command::{
     CommandContext, ControllerCommand, ControllerResponse, ControllerResult, MutationQuota,
@@ -69,14 +72,17 @@ pub use image::{
     Revision, ScramCredential, Tenure, TopicImage, TopicNames, VersionRange,
 };
 pub use loader::Loader;
+pub use log_lineage::Lineage;
 pub use log_report::LogReport;
 pub use metadata_end::MetadataEnd;
 pub use random::{Random, SplitMix64};
 pub use record::VersionedRecord;
 pub use recovery_history::{PastRecovery, RecoveryHistory};
 pub use remote_tombstones::RemoteTombstone;
+pub use replication_defaults::{DEFAULT_REPLICAS_MAX, ExplicitMinIsr, default_replication_factor};
 pub use restored_topic::RestoredTopic;
 pub use storage_report::StorageReport;
 pub use synced_topics::SyncedTopics;
 pub use tokens::token_hmac;
 pub use unreadable_replicas::{Demand, UnreadableReplicas};
+pub use wall_clocks::WallClock;

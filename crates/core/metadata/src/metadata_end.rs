@@ -16,7 +16,7 @@ use crate::image::BrokerRegistration;
 pub struct MetadataEnd(pub Offset);
 
 impl MetadataEnd {
-    /// Adds the offset to a registration. Call it last, because tags must ascend.
+    /// Adds the offset to a registration. Tags must ascend, so call it after the restart proof's.
     pub fn attach(self, request: &mut BrokerRegistrationRequest) {
         let data = self.0.0.to_be_bytes().into_iter().collect();
         request.unknown_tagged_fields.push(UnknownTaggedField { tag: METADATA_END, data });

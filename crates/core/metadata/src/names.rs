@@ -1,11 +1,17 @@
 //! Validation of topic names for the controller and the brokers, like Kafka's `Topic` class.
 
+use ottla_config::{BrokerConfig, REMOTE_LOG_METADATA_TOPIC, keys};
+use ottla_protocol::mirror::STORE_TOPIC;
+
 /// The topic of the metadata log; it has no TopicRecord and cannot be created.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// The internal topics, which only the coordinators write to.
-pub const INTERNAL_TOPICS: [&str; 3] =
-    ["__consumer_offsets", "__transaction_state", "__share_group_state"];
+/// The topic with pointers to the exhausted records of share groups that have no usable dead-letter topic.
+pub const DEAD_LETTERS_TOPIC: &str = "__share_group_dead_letters";
+
+/// The internal topics, which only the brokers write to.
+pub const INTERNAL_TOPICS: [&str; 4] =
+    ["__consumer_offsets", "__transaction_state", "__share_group_state", DEAD_LETTERS_TOPIC];
 
 /// The maximum length of a topic name. The limit leaves space for the partition number in the name
 /// of a partition's directory.
@@ -57,6 +63,16 @@ pub fn validate_topic_name(name: &str) -> Result<(), InvalidTopicName> {
 #[must_use]
 pub fn is_internal_topic(name: &str) -> bool {
     INTERNAL_TOPICS.contains(&name)
+}
+
+/// Whether the cluster keeps its own state in the topic.
+#[must_use]
+pub fn is_system_topic(config: &BrokerConfig, topic: &str) -> bool {
+    let in_use = config.get(keys::OTTLA_SCHEMA_REGISTRY_TOPICS_IN_USE).unwrap_or_default();
+    is_internal_topic(topic)
+        || [REMOTE_LOG_METADATA_TOPIC, STORE_TOPIC].contains(&topic)
+        || topic == config.get(keys::OTTLA_SCHEMA_REGISTRY_TOPIC).trim()
+        || in_use.split(',').any(|name| name.trim() == topic)
 }
 
 /// Returns the topic name with each `.` replaced by `_`, or `None` if the name contains neither

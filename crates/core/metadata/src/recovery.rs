@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::log_lineage::{History, Lineage};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset};
 use ottla_protocol::messages::BrokerHeartbeatRequest;
 
@@ -59,6 +60,8 @@ struct Offline {
     /// When the controller stops waiting for the absent replicas. It is set once nothing else is missing.
     deadline: Option<Monotonic>,
     positions: BTreeMap<BrokerId, Position>,
+    /// The lineages of the logs in `positions`. An earlier release sends none.
+    lineages: BTreeMap<BrokerId, Lineage>,
     logged: Option<OfflineReason>,
 }
 
@@ -96,6 +99,7 @@ impl Recovery {
         self.can_report.remove(&id);
         for offline in self.offline.values_mut() {
             offline.positions.remove(&id);
+            offline.lineages.remove(&id);
         }
         self.scan_soon(id);
     }
@@ -116,15 +120,18 @@ impl Recovery {
         let broker = BrokerId(request.broker_id);
         let reports = LogReport::read(request);
         let mut is_new = self.can_report.insert(broker, reports.is_some()).is_none();
+        let mut lineages = Lineage::read(&request.unknown_tagged_fields);
         for report in reports.into_iter().flatten() {
+            let lineage = lineages.next();
             let id = PartitionId { topic: report.topic_id, index: report.partition };
             let Some(partition) = image.partition(id.topic, id.index) else { continue };
             let is_current =
                 partition.leader().is_none() && partition.leader_epoch == report.leader_epoch;
             if is_current && partition.replicas.contains(&broker) {
                 let position = Position { last_epoch: report.last_epoch, log_end: report.log_end };
-                is_new |=
-                    self.entry(id, partition).positions.insert(broker, position) != Some(position);
+                let offline = self.entry(id, partition);
+                is_new |= offline.positions.insert(broker, position) != Some(position);
+                offline.lineages.extend(lineage.map(|lineage| (broker, lineage)));
             }
         }
         if is_new {
@@ -134,8 +141,13 @@ impl Recovery {
 
     fn entry(&mut self, id: PartitionId, partition: &PartitionImage) -> &mut Offline {
         let leader_epoch = partition.leader_epoch;
-        let new =
-            || Offline { leader_epoch, deadline: None, positions: BTreeMap::new(), logged: None };
+        let new = || Offline {
+            leader_epoch,
+            deadline: None,
+            positions: BTreeMap::new(),
+            lineages: BTreeMap::new(),
+            logged: None,
+        };
         let offline = self.offline.entry(id).or_insert_with(new);
         if offline.leader_epoch != leader_epoch {
             *offline = new();
@@ -222,9 +234,31 @@ impl Offline {
         };
         let is_empty = |id: &BrokerId| !self.has_records(*id);
         replicas.sort_by_key(|id| {
-            (is_empty(id), std::cmp::Reverse(self.positions.get(id).map(rank)), Some(*id) != last)
+            let position = std::cmp::Reverse(self.positions.get(id).map(rank));
+            (is_empty(id), self.is_abandoned(*id, last), position, Some(*id) != last)
         });
         replicas
+    }
+
+    /// Whether a log ends in records that were never committed, because the last leader or a committed prefix has
+    /// others at their offsets. Its own high watermark refutes that: the other log may be a restored one.
+    fn is_abandoned(&self, id: BrokerId, last_leader: Option<BrokerId>) -> bool {
+        let Some(own) = self.history(id) else { return false };
+        let is_superseded_by = |other_id: &BrokerId| {
+            let Some(other) = self.history(*other_id) else { return false };
+            let Some(divergence) = own.divergence(other) else { return false };
+            let is_authoritative =
+                Some(*other_id) == last_leader || other.lineage.high_watermark > divergence;
+            is_authoritative && own.lineage.high_watermark <= divergence
+        };
+        Some(id) != last_leader && self.lineages.keys().any(is_superseded_by)
+    }
+
+    fn history(&self, id: BrokerId) -> Option<History<'_>> {
+        Some(History {
+            lineage: self.lineages.get(&id)?,
+            log_end: self.positions.get(&id)?.log_end,
+        })
     }
 
     fn has_records(&self, id: BrokerId) -> bool {

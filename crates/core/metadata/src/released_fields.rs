@@ -1,16 +1,15 @@
 //! Compares the private tagged fields between brokers and controllers with their released bytes.
 
+use crate::{
+    DamagedReplicas, Demand, DiskCondition, DiskReport, ExplicitMinIsr, Lineage, LogReport,
+    MetadataEnd, RestoredTopic, StorageReport, SyncedTopics, UnreadableReplicas, WallClock,
+};
 use ottla_protocol::Uuid;
 use ottla_protocol::codec::UnknownTaggedFields;
-use ottla_protocol::ids::{LeaderEpoch, Offset, PartitionIndex};
+use ottla_protocol::ids::{LeaderEpoch, Offset, PartitionIndex, Timestamp};
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerRegistrationRequest};
 use ottla_protocol::private_tags::PrivateField;
-
-use crate::{
-    DamagedReplicas, Demand, DiskCondition, DiskReport, LogReport, MetadataEnd, RestoredTopic,
-    StorageReport, SyncedTopics, UnreadableReplicas,
-};
 
 const ID: Uuid = Uuid::from_u128(7);
 
@@ -52,6 +51,17 @@ fn the_fields_of_a_heartbeat_have_their_released_bytes() {
     unreadable.attach(&mut fields);
     assert_released("UnreadableReplicas", &fields);
     assert_eq!(UnreadableReplicas::read(&fields), Some(unreadable));
+
+    let lineage = Lineage { high_watermark: Offset(1), epochs: vec![(LeaderEpoch(2), Offset(3))] };
+    let mut fields = UnknownTaggedFields::default();
+    Lineage::attach([&lineage], &mut fields);
+    assert_released("Lineage", &fields);
+    assert_eq!(Lineage::read(&fields).collect::<Vec<_>>(), [lineage]);
+
+    let mut fields = UnknownTaggedFields::default();
+    WallClock(Timestamp(1)).attach(&mut fields);
+    assert_released("WallClock", &fields);
+    assert_eq!(WallClock::read(&fields), Some(WallClock(Timestamp(1))));
 }
 
 #[test]
@@ -67,6 +77,10 @@ fn the_fields_of_a_registration_have_their_released_bytes() {
     damaged.attach(&mut request);
     assert_released("DamagedReplicas", &request.unknown_tagged_fields);
     assert_eq!(DamagedReplicas::read(&request), Some(damaged));
+
+    let mut fields = UnknownTaggedFields::default();
+    ExplicitMinIsr.attach(&mut fields);
+    assert_released("ExplicitMinIsr", &fields);
 
     let mut request = BrokerRegistrationRequest::default();
     MetadataEnd(Offset(1)).attach(&mut request);

@@ -6,8 +6,8 @@
 mod fields;
 
 pub use fields::{
-    FenceDuplicates, LastBatch, MirrorLogStart, OffsetAge, OtherCredentials, QueueStatus,
-    RecordTimes, ReleasedEnd, RemoteStatus, SaslNodes, WaitingRecords,
+    EpochStarts, FenceDuplicates, LastBatch, MirrorLogStart, OffsetAge, OtherCredentials,
+    QueueStatus, RecordTimes, ReleasedEnd, RemoteStatus, SaslNodes, WaitingRecords,
 };
 
 use crate::codec::{UnknownTaggedField, UnknownTaggedFields};
@@ -104,4 +104,12 @@ private_tags! {
     QUEUE_STATUS = 20_317 in DescribeShareGroupOffsets;
     /// Carries the replicas that a broker fails to read, `ottla_metadata::UnreadableReplicas`.
     UNREADABLE_REPLICAS = 20_318 in BrokerHeartbeat, Fetch;
+    /// Says that the broker's configuration has a `min.insync.replicas`, `ottla_metadata::ExplicitMinIsr`.
+    EXPLICIT_MIN_ISR = 20_319 in BrokerRegistration;
+    /// Carries the last leader epochs of the logs in [`LOG_REPORT`], `ottla_metadata::Lineage`.
+    LOG_LINEAGES = 20_320 in BrokerHeartbeat;
+    /// Carries a broker's wall clock, and the cluster's in the response, `ottla_metadata::WallClock`.
+    WALL_CLOCK = 20_321 in BrokerHeartbeat;
+    /// See [`EpochStarts`].
+    EPOCH_STARTS = 20_322 in ReadShareGroupState, WriteShareGroupState;
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::Ordering;
 
 use ottla_locks::Mutex;
-use ottla_metadata::{Image, LogReport};
+use ottla_metadata::{Image, Lineage, LogReport};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_protocol::messages::BrokerHeartbeatRequest;
@@ -18,7 +18,7 @@ use crate::partitions::Partitions;
 
 /// The log positions to report, at most one per local replica. The next heartbeat sends those at the front.
 #[derive(Default)]
-pub(crate) struct Leaderless(Mutex<VecDeque<LogReport>>);
+pub(crate) struct Leaderless(Mutex<VecDeque<(LogReport, Lineage)>>);
 
 impl Leaderless {
     /// Rereads the log positions of the leaderless replicas of `topics`. Returns whether there are any.
@@ -47,30 +47,44 @@ impl Leaderless {
                     } else {
                         last_epoch(log, state.last_leader() == Some(node_id))
                     };
-                    LogReport {
+                    let report = LogReport {
                         topic_id: topic.id,
                         partition: index,
                         leader_epoch: state.leader_epoch,
                         last_epoch,
                         log_end,
-                    }
+                    };
+                    (report, lineage(log, offsets.high_watermark))
                 });
                 report.ok()
             }));
         }
         let mut reports = self.0.lock();
-        reports.retain(|report| !topics.contains(&report.topic_id));
-        reports.extend(&updated);
-        !updated.is_empty()
+        reports.retain(|(report, _)| !topics.contains(&report.topic_id));
+        let has_any = !updated.is_empty();
+        reports.extend(updated);
+        has_any
     }
 
     /// Adds reports to a heartbeat, rotating through them if they do not all fit.
     pub(crate) fn attach(&self, request: &mut BrokerHeartbeatRequest) {
         let mut reports = self.0.lock();
-        LogReport::attach(reports.make_contiguous(), request);
         let sent = reports.len().min(LogReport::PER_HEARTBEAT_MAX);
+        let positions: Vec<_> = reports.range(..sent).map(|(report, _)| *report).collect();
+        LogReport::attach(&positions, request);
+        let lineages = reports.range(..sent).map(|(_, lineage)| lineage);
+        Lineage::attach(lineages, &mut request.unknown_tagged_fields);
         reports.rotate_left(sent);
     }
+}
+
+fn lineage(log: &Log, high_watermark: Offset) -> Lineage {
+    let with_records =
+        log.epochs().iter().rev().filter(|entry| entry.start_offset < log.log_end_offset());
+    let last = with_records.take(Lineage::EPOCHS_MAX);
+    let mut epochs: Vec<_> = last.map(|entry| (entry.epoch, entry.start_offset)).collect();
+    epochs.reverse();
+    Lineage { high_watermark, epochs }
 }
 
 /// The leader epoch by which unclean recovery ranks a log.

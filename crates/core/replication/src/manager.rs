@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::partition::{Directory, Endangered, Partition};
 use ottla_metadata::Image;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Monotonic, Now};
@@ -22,7 +23,6 @@ use crate::fetch_delay::Followers;
 use crate::follower_fetch::{Fetched, Fetchers, RemoteLogs, Truncation};
 use crate::isr::Proposals;
 use crate::leaderless::Leaderless;
-use crate::partition::{Directory, Partition};
 use crate::throttle::Throttles;
 use crate::unreadable_followers::UnreadableFollowers;
 
@@ -36,14 +36,14 @@ pub trait LocalLogs: Send + Sync {
     fn directories(&self) -> &[Arc<Directory>];
     /// Runs a flush that the partition has requested. Blocks.
     fn flush(&self, partition: &Arc<Partition>);
-    /// Writes the recovery point and log start offset checkpoints that are out of date. Blocks.
-    fn checkpoint_recovery_points(&self);
+    /// Copies the records that a truncation is about to remove. Returns false if the truncation must
+    /// wait. Blocks.
+    fn keep_truncated(&self, partition: &Partition, records: Endangered) -> bool;
+    /// Queues a write of the directory's log start offset checkpoint.
+    fn request_log_start_checkpoint(&self, directory: &Directory);
     /// Writes the recovery point and log start offset checkpoints of one log directory. Returns
     /// whether both are up to date. Blocks.
-    fn checkpoint_directory(&self, _directory: &Directory) -> bool {
-        self.checkpoint_recovery_points();
-        true
-    }
+    fn checkpoint_directory(&self, directory: &Directory) -> bool;
 }
 
 /// The replica manager's blocking work.

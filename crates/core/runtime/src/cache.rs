@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use crate::ClockGuard;
 use arc_swap::{ArcSwap, Guard};
 use ottla_config::{BrokerConfig, Key};
 use ottla_locks::Mutex;
@@ -34,6 +35,7 @@ pub struct MetadataCache {
     freshness: Mutex<Freshness>,
     epoch: AtomicI64,
     log_limits: LogLimits,
+    clock: ClockGuard,
 }
 
 impl MetadataCache {
@@ -49,6 +51,7 @@ impl MetadataCache {
             freshness: Mutex::default(),
             epoch: AtomicI64::new(-1),
             log_limits: LogLimits::default(),
+            clock: ClockGuard::default(),
         }
     }
 
@@ -65,6 +68,11 @@ impl MetadataCache {
     /// Returns the rate limits of the node's log lines.
     pub fn log_limits(&self) -> &LogLimits {
         &self.log_limits
+    }
+
+    /// Returns the guard that every expiry by time consults.
+    pub fn clock(&self) -> &ClockGuard {
+        &self.clock
     }
 
     /// Returns the configuration without dynamic settings.

@@ -6,6 +6,7 @@
 //! - [`rpc`]: requests between nodes.
 
 mod cache;
+mod clock_guard;
 mod counter;
 mod freshness;
 mod log_limit;
@@ -17,6 +18,7 @@ mod token_bucket;
 pub mod wait;
 
 pub use cache::{Identity, MetadataCache};
+pub use clock_guard::{ClockDoubt, ClockGuard};
 pub use counter::Counter;
 pub use log_limit::{LogLimit, LogLimits, LogSubject};
 pub use memory::MemoryPlan;

@@ -21,6 +21,10 @@ pub const LOG_START: &str = "log-start-offset-checkpoint";
 /// The checkpoint of each compacted partition's first dirty offset.
 pub const CLEANER: &str = "cleaner-offset-checkpoint";
 
+/// The topic of an entry in [`RECOVERY_POINT`] that says that the file's writer leaves no gaps between segments. No
+/// topic can have this name, so Kafka and earlier releases ignore the entry, and drop it when they write the file.
+pub const OWN_ROLLS: &str = "ottla:own-rolls";
+
 /// Offsets by topic and partition.
 pub type Offsets = BTreeMap<(String, PartitionIndex), Offset>;
 

@@ -96,6 +96,10 @@ pub struct OpenLog {
     pub log_start_offset: Offset,
     /// Whether the last shutdown was clean. If so, only the end of the active segment is scanned.
     pub clean: bool,
+    /// Whether this release is known to have rolled the segments above the recovery point. It leaves no gaps there.
+    pub has_own_rolls: bool,
+    /// Whether the wall clock is too doubtful to expire producers.
+    pub suspends_expiry: bool,
     /// The current time.
     pub now: Now,
 }

@@ -255,6 +255,26 @@ impl Log {
         self.flush_work_with(snapshot)
     }
 
+    /// Prepares a sync of the records alone, which needs no disk space. Crash recovery derives the other files
+    /// from them, so the recovery point stays. Pass the result to [`Log::records_synced`].
+    ///
+    /// # Errors
+    /// A segment file cannot be opened.
+    pub fn record_sync_work(&mut self) -> Result<FlushWork, StorageError> {
+        let (indexes, snapshot) = (false, false);
+        let files = self.unsynced_files(indexes)?;
+        let (auxiliary, covers) = self.auxiliary_files(snapshot)?;
+        let nothing = AuxiliaryFiles { retention_renames: None, epochs: None, ..auxiliary };
+        Ok(self.flush_of(files, nothing, covers))
+    }
+
+    /// Records the success of a [`Log::record_sync_work`], unless the log was truncated meanwhile.
+    pub fn records_synced(&mut self, done: Flushed) {
+        if done.truncations == self.truncations.load(Ordering::Acquire) {
+            self.unsynced.synced_records = done.end_offset;
+        }
+    }
+
     /// Flushes the log synchronously on the calling thread.
     ///
     /// # Errors

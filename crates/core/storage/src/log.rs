@@ -52,6 +52,8 @@ pub struct Log {
     pub(crate) offline: bool,
     /// See [`Log::set_low_on_space`].
     pub(crate) is_low_on_space: bool,
+    /// See [`Log::set_expiry_suspended`].
+    pub(crate) is_expiry_suspended: bool,
     /// The content of the file that records a first copy. The box keeps idle logs small.
     pub(crate) first_copy: Option<Box<FirstCopy>>,
     /// The unfinished replacement of old segments with their compacted segment, if there is one.
@@ -99,6 +101,8 @@ pub(crate) enum PendingAbortEntry {
 pub(crate) struct Unsynced {
     /// The recovery point: all records below this offset are durable.
     pub(crate) flushed: Offset,
+    /// The end of the records that [`Log::record_sync_work`] has made durable. It may lie below `flushed`.
+    pub(crate) synced_records: Offset,
     /// The recovery point last written to `recovery-point-offset-checkpoint`.
     pub(crate) checkpointed: Offset,
     pub(crate) last_flush: Monotonic,
@@ -114,6 +118,7 @@ impl Unsynced {
     /// Lowers the recovery point and its checkpointed value to at most `end`.
     pub(crate) fn cap(&mut self, end: Offset) {
         self.flushed = self.flushed.min(end);
+        self.synced_records = self.synced_records.min(end);
         self.checkpointed = self.checkpointed.min(end);
     }
 }
@@ -161,6 +166,12 @@ impl Log {
     #[must_use]
     pub const fn flushed_offset(&self) -> Offset {
         self.unsynced.flushed
+    }
+
+    /// Returns the end of the durable records. It exceeds the recovery point only while flushes fail on a full disk.
+    #[must_use]
+    pub fn synced_end(&self) -> Offset {
+        self.unsynced.flushed.max(self.unsynced.synced_records).min(self.next_offset)
     }
 
     /// Returns the total size of the local segments in bytes.

@@ -135,7 +135,7 @@ impl Log {
             log.unsynced.flushed = log.next_offset;
             None
         } else {
-            Some(log.recover(options.recovery_point, &mut recovery)?)
+            Some(log.recover(&options, &mut recovery)?)
         };
         log.log_start = options.log_start_offset.max(log.stored_log_start());
         log.tier.synced_start = lineage_start.unwrap_or(log.log_start).min(log.log_start);
@@ -149,7 +149,9 @@ impl Log {
         log.extend_lineage()?;
         log.correct_local_epochs(rebuilt_from.unwrap_or(log.next_offset))?;
         log.load_producers(rebuilt_from.map(|from| from.max(options.recovery_point)))?;
-        log.expire_producers(options.now.wall);
+        if !options.suspends_expiry {
+            log.expire_producers(options.now.wall);
+        }
         // The log needs a flush only if it was truncated or has records above the recovery point.
         // Otherwise an earlier flush has already synced its files and its directory.
         recovery.must_sync =
@@ -188,6 +190,7 @@ impl Log {
             active: Active::default(),
             unsynced: Unsynced {
                 flushed: options.recovery_point,
+                synced_records: Offset::ZERO,
                 checkpointed: options.recovery_point,
                 last_flush: options.now.monotonic,
                 dir_entries: <_>::default(),
@@ -198,6 +201,7 @@ impl Log {
             sealed_truncations: Arc::default(),
             offline: false,
             is_low_on_space: false,
+            is_expiry_suspended: false,
             first_copy: None,
             swap: None,
             retention_renames: None,
@@ -282,9 +286,10 @@ impl Log {
     /// which the scan started.
     fn recover(
         &mut self,
-        recovery_point: Offset,
+        options: &OpenLog,
         recovery: &mut RecoveryReport,
     ) -> Result<Offset, StorageError> {
+        let recovery_point = options.recovery_point;
         // Also recover a segment that ends exactly at the recovery point. If that segment was
         // rolled after the last flush, the crash may have lost the time index entry that the roll
         // added.
@@ -293,7 +298,7 @@ impl Log {
         let interval = self.settings.topic.index_interval_bytes;
         let indexed_to = self.indexes_synced_to(first, recovery_point);
         let checkpointed = self.epochs.entries().to_vec();
-        let mut gaps = Gaps::new(self, first, recovery_point);
+        let mut gaps = Gaps::new(self, first, options);
         let mut at = first;
         while at < self.segments.len() {
             let last_indexed = self.last_indexed_offset(at)?;

@@ -281,6 +281,7 @@ impl Log {
         self.segments.push(Segment::create(&self.loc, start, &self.settings, created)?);
         self.unsynced.dir_entries.change();
         self.unsynced.flushed = start;
+        self.unsynced.synced_records = start;
         self.finish_truncation(start)
     }
 
@@ -405,6 +406,11 @@ impl Log {
     /// Tells the log whether its disk is so full that even a small segment of deleted records must be removed.
     pub const fn set_low_on_space(&mut self, is_low: bool) {
         self.is_low_on_space = is_low;
+    }
+
+    /// Tells the log whether the wall clock is too doubtful for retention by time.
+    pub const fn set_expiry_suspended(&mut self, is_suspended: bool) {
+        self.is_expiry_suspended = is_suspended;
     }
 
     /// Whether the log start offset `start` deletes all records of the active segment, and its space is worth a roll.
@@ -571,7 +577,8 @@ impl Log {
         limits: Limits,
         now: Now,
     ) -> Result<bool, StorageError> {
-        if limits.ms < 0 {
+        // Local retention deletes no records, because remote storage has them.
+        if limits.ms < 0 || (self.is_expiry_suspended && !limits.is_local) {
             return Ok(false);
         }
         let mut newest = segment.retention_timestamp(&self.loc)?;

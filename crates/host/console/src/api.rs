@@ -582,6 +582,8 @@ pub(crate) struct DeadLetterTopic {
     pub(crate) name: String,
     /// Why the topic cannot work.
     pub(crate) problem: Option<String>,
+    /// The topic that gets pointers to the exhausted tasks while the group's own is unset or cannot work.
+    pub(crate) fallback: Option<&'static str>,
 }
 
 /// `POST groups/{group}/offsets`.

@@ -16,7 +16,7 @@ use crate::error::StartError;
 
 /// These settings save time and files, and change nothing that a client may rely on. Timeouts and topic
 /// defaults stay as in production, because applications test against them.
-const DEFAULTS: [(&str, &str); 7] = [
+const DEFAULTS: [(&str, &str); 8] = [
     ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
     ("ottla.admin.listener", "127.0.0.1:0"),
     ("offsets.topic.num.partitions", "1"),
@@ -24,6 +24,7 @@ const DEFAULTS: [(&str, &str); 7] = [
     ("share.coordinator.state.topic.num.partitions", "1"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("group.streams.initial.rebalance.delay.ms", "0"),
+    ("log.flush.interval.messages", "9223372036854775807"),
 ];
 
 /// Marks a node as a test fixture; see [`ottla_broker::Broker::set_fixture`].

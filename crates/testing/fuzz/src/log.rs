@@ -22,6 +22,8 @@ pub fn log(data: &[u8]) {
     let mut input = Input::new(data);
     let mode = input.u8();
     let options = OpenLog {
+        has_own_rolls: false,
+        suspends_expiry: false,
         recovery_point: Offset(i64::from(input.u8())),
         log_start_offset: Offset(i64::from(input.u8() / 4)),
         clean: mode & 8 != 0,
@@ -46,8 +48,14 @@ pub fn log(data: &[u8]) {
         return;
     }
     for clean in [true, false] {
-        let options =
-            OpenLog { recovery_point: Offset(0), log_start_offset: start, clean, now: NOW };
+        let options = OpenLog {
+            has_own_rolls: false,
+            suspends_expiry: false,
+            recovery_point: Offset(0),
+            log_start_offset: start,
+            clean,
+            now: NOW,
+        };
         let log = open(&disk, options).expect("what was opened once opens again");
         check(&log, bytes + 4096).expect("what was recovered can be read");
         assert_eq!((log.log_start_offset(), log.log_end_offset()), (start, end), "clean {clean}");
@@ -179,8 +187,14 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
 fn small_files(records: &[u8]) -> Vec<u8> {
     let disk = MemDisk::with_dirs(&["/data"]);
     disk.put(format!("{DIR}/{:020}.log", 0), records);
-    let options =
-        OpenLog { recovery_point: Offset(0), log_start_offset: Offset(0), clean: false, now: NOW };
+    let options = OpenLog {
+        has_own_rolls: false,
+        suspends_expiry: false,
+        recovery_point: Offset(0),
+        log_start_offset: Offset(0),
+        clean: false,
+        now: NOW,
+    };
     let mut log = open(&disk, options).expect("the samples are a log");
     let end = log.log_end_offset();
     log.close(NOW).expect("the disk works");

@@ -84,10 +84,6 @@ impl EdgeCases {
         if self.expires_deletes || self.has_idle_producers {
             lines.push("log.cleaner.backoff.ms=700");
         }
-        if self.expires_deletes {
-            // A replica may miss a tombstone that expires before it is synced.
-            lines.push("ottla.log.background.flush.ms=1000");
-        }
         if self.timestamps != Timestamps::Current || self.has_idle_producers {
             lines.push("producer.id.expiration.check.interval.ms=2300");
         }

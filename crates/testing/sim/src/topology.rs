@@ -449,7 +449,10 @@ impl Topology {
             lines.push(SINGLE_NODE_SETTINGS.to_owned());
             lines.push(format!("metadata.log.dir={}", self.metadata_dir()));
             lines.extend(is_transactional.then(|| SINGLE_NODE_TXN_SETTINGS.to_owned()));
-            lines.extend(self.is_synced.then(|| "log.flush.interval.messages=1".to_owned()));
+            // A single node syncs by default.
+            lines.extend(
+                (!self.is_synced).then(|| format!("log.flush.interval.messages={}", i64::MAX)),
+            );
             let text = lines.join("\n");
             let overrides: Vec<_> = text.lines().filter_map(|line| line.split_once('=')).collect();
             BrokerConfig::load(None, &overrides)

@@ -38,6 +38,13 @@ pub const DIR: &str = "/data";
 pub const CLUSTER: &str = "BkTIgbM1R8Kca0FJ7O2L0Q";
 const START_MS: i64 = 1_700_000_000_000;
 
+thread_local!(static WALL_LEAD_MS: Cell<i64> = const { Cell::new(0) });
+
+/// Sets how far ahead the wall clock is of the nodes that this thread starts from now on.
+pub fn set_wall_clock_lead(millis: i64) {
+    WALL_LEAD_MS.set(millis);
+}
+
 /// The environment: time stands still and jobs wait until the test says otherwise.
 pub struct World {
     state: Mutex<WorldState>,
@@ -50,6 +57,8 @@ pub struct World {
 
 struct WorldState {
     millis: i64,
+    /// How far the wall clock has jumped ahead.
+    wall_lead_ms: i64,
     rng: Rng,
     jobs: VecDeque<Job>,
     /// Requests to other nodes.
@@ -71,6 +80,7 @@ impl World {
         thread_local!(static STARTS: Cell<u64> = const { Cell::new(7) });
         let state = WorldState {
             millis: 0,
+            wall_lead_ms: WALL_LEAD_MS.get(),
             rng: Rng::new(STARTS.replace(STARTS.get() + 1)),
             jobs: VecDeque::new(),
             calls: Vec::new(),
@@ -92,6 +102,11 @@ impl World {
     pub fn advance(&self, millis: i64) {
         let mut state = self.state.lock();
         state.millis = state.millis.saturating_add(millis);
+    }
+
+    /// Steps the wall clock alone.
+    pub fn step_wall_clock(&self, millis: i64) {
+        self.state.lock().wall_lead_ms += millis;
     }
 
     /// The configuration that connections are limited by.
@@ -152,7 +167,8 @@ impl Env for World {
     fn now(&self) -> Now {
         let millis = self.extra_millis.get().map_or(0, |extra| extra()) + self.state.lock().millis;
         let micros = u64::try_from(millis).unwrap() * 1000;
-        Now { monotonic: Monotonic(micros), wall: Timestamp(START_MS + millis) }
+        let wall = Timestamp(START_MS + millis + self.state.lock().wall_lead_ms);
+        Now { monotonic: Monotonic(micros), wall }
     }
 
     fn random(&self) -> u64 {

@@ -38,6 +38,7 @@ use crate::clients::admission::{
 use crate::clients::auto_topics::AutoTopics;
 use crate::clients::fetch_sessions::FetchSessions;
 use crate::clients::librdkafka::{DisconnectedProducers, FencedBrokers};
+use crate::clients::new_cluster::NewCluster;
 use crate::clients::paused_requests::PausedRequests;
 use crate::clients::quotas::Quotas;
 use crate::clients::telemetry::Telemetry;
@@ -113,6 +114,7 @@ pub struct Components<'a> {
     pub(crate) paused_requests: &'a PausedRequests,
     pub(crate) timestamp_lookups: &'a Arc<Admission>,
     pub(crate) auto_topics: &'a Arc<AutoTopics>,
+    pub(crate) new_cluster: &'a NewCluster,
     pub(crate) fenced: &'a FencedBrokers,
     pub(crate) disconnected: &'a DisconnectedProducers,
     pub(crate) transaction_connections: &'a TransactionConnections,
@@ -157,6 +159,7 @@ impl Broker {
             paused_requests: &self.client_state.paused_requests,
             timestamp_lookups: &self.client_state.timestamp_lookups,
             auto_topics: &self.client_state.auto_topics,
+            new_cluster: &self.client_state.new_cluster,
             fenced: &self.client_state.fenced,
             disconnected: &self.client_state.disconnected,
             transaction_connections: &self.client_state.transaction_connections,
@@ -227,6 +230,7 @@ impl Broker {
         self.quotas.report_throttled(&self.observability.health, now);
         self.logs.disk_monitor.report_offline_directories(now);
         self.logs.report_unopened(now);
+        self.logs.clock_hold.report(now);
         self.logs.cleaner.replace_blocked_workers();
         self.logs.moves.start_workers();
         self.publisher.report_stale_metadata(&self.observability.health);

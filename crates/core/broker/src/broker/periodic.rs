@@ -20,7 +20,7 @@ pub(super) enum Timer {
     HighWatermarks,
     /// Checkpoints the recovery points and log start offsets.
     RecoveryPoints,
-    /// Flushes the logs with old unsynced records.
+    /// Flushes the logs with old unsynced records, and examines the wall clock.
     FlushAged,
     /// Runs the health checks.
     CheckHealth,
@@ -71,7 +71,10 @@ impl Broker {
                 let interval = config.get(keys::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS);
                 (Timer::RecoveryPoints, i64::from(interval), DirectoryWork::RecoveryPoints)
             }
-            Timer::FlushAged => (Timer::FlushAged, FLUSH_CHECK_MS, DirectoryWork::FlushAged),
+            Timer::FlushAged => {
+                self.logs.submit_all(DirectoryWork::ClockHold);
+                (Timer::FlushAged, FLUSH_CHECK_MS, DirectoryWork::FlushAged)
+            }
             Timer::CheckHealth => {
                 self.env().submit(NodeJob::CheckHealth.into());
                 return set_timer(HEALTH_CHECK_INTERVAL_MS, Timer::CheckHealth);

@@ -61,6 +61,7 @@ impl Broker {
             *applied = Arc::clone(&image);
         }
         self.client_state.fenced.update(&before, &image, self.env().monotonic());
+        self.client_state.new_cluster.update(&before, &image, self.env().monotonic());
         let has_new_settings = delta.broker_configs || !delta.topic_configs.is_empty();
         if has_new_settings {
             self.replicas.followers().settings_changed(self.env().monotonic());

@@ -160,6 +160,7 @@ impl ReplicaPublisher {
     fn change_role(&self, replica: &Arc<Partition>, state: &PartitionImage) {
         let previous_epoch = replica.is_leader().then(|| replica.leader_epoch());
         replica.apply_metadata(state, &self.cache, self.runtime.now());
+        self.logs.flusher.flush_if_awaited(replica);
         self.coordinators.on_leader_change(replica, previous_epoch);
         if previous_epoch.is_none() && state.leader == self.cache.node_id() {
             self.replicas.followers().became_leader(self.runtime.monotonic());

@@ -203,6 +203,7 @@ impl Broker {
             paused_requests: Default::default(),
             timestamp_lookups: Admission::for_codecs(runtime.memory()),
             auto_topics: Arc::default(),
+            new_cluster: <_>::default(),
             fenced: FencedBrokers::default(),
             disconnected: DisconnectedProducers::default(),
             transaction_connections: TransactionConnections::default(),

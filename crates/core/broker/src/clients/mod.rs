@@ -14,6 +14,7 @@ mod correlation_ids;
 pub mod fetch_sessions;
 pub(crate) mod librdkafka;
 pub(crate) mod listener;
+pub(crate) mod new_cluster;
 pub(crate) mod paused_requests;
 pub mod quotas;
 pub mod telemetry;
@@ -30,6 +31,7 @@ pub use connections::{Client, Clients};
 use self::admission::{Admission, AuthenticationQueues, DirectoryQueues, RecompressionQueues};
 use self::auto_topics::AutoTopics;
 use self::librdkafka::{DisconnectedProducers, FencedBrokers};
+use self::new_cluster::NewCluster;
 use self::paused_requests::PausedRequests;
 use self::transaction_connections::TransactionConnections;
 use crate::security::Security;
@@ -44,6 +46,7 @@ pub(crate) struct ClientState {
     pub(crate) paused_requests: PausedRequests,
     pub(crate) timestamp_lookups: Arc<Admission>,
     pub(crate) auto_topics: Arc<AutoTopics>,
+    pub(crate) new_cluster: NewCluster,
     pub(crate) fenced: FencedBrokers,
     pub(crate) disconnected: DisconnectedProducers,
     pub(crate) transaction_connections: TransactionConnections,

@@ -4,11 +4,12 @@
 //! (KAFKA-17754), or replace its offsets. An older connection alone proves nothing, because a client with a connection pool may use any of them.
 //! But Java and librdkafka continue their correlation ids after a reconnect. A request was therefore sent before a
 //! connection was opened if its id is below all ids of that connection. The connections of a pool each start at the same id,
-//! so the rule never applies to them. librdkafka starts its ids again when it bootstraps anew, but it names itself, and has
-//! no pool.
+//! so the rule never applies to them. librdkafka starts its ids again when it bootstraps anew, and kafka-python with
+//! each connection. But both name themselves, and have no pool.
 
 use std::collections::BTreeMap;
 
+use super::Software;
 use ottla_locks::Mutex;
 use ottla_protocol::ids::{ProducerEpoch, ProducerId};
 
@@ -92,7 +93,12 @@ impl NewestConnections {
         }
         let precedes_newest_connection =
             correlation_ids::precedes(correlation_id, newest.lowest_correlation_id);
-        // librdkafka has no connection pool, so it has given up every older connection.
-        precedes_newest_connection || is_librdkafka(&connection.software)
+        precedes_newest_connection || has_no_pool(&connection.software)
     }
+}
+
+/// Whether the client has one connection to a coordinator at a time, and so has given up every older one.
+fn has_no_pool(software: &Software) -> bool {
+    let (name, _) = software.get();
+    is_librdkafka(software) || name == "kafka-python"
 }

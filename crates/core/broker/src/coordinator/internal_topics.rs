@@ -1,7 +1,9 @@
 //! The topics in which the coordinators store their state, and the defaults of automatically created topics.
 
 use bytestring::ByteString;
-use ottla_config::keys;
+use ottla_config::{BrokerConfig, keys};
+use ottla_metadata::names::DEAD_LETTERS_TOPIC;
+use ottla_metadata::{Image, default_replication_factor};
 use ottla_protocol::ids::Now;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_runtime::MetadataCache;
@@ -9,6 +11,7 @@ use ottla_runtime::MetadataCache;
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::coordinator::transaction::TRANSACTIONS_TOPIC;
+use crate::log::topic_config::setting;
 use crate::observability::health::{HEALTH_CHECK_INTERVAL_MS, HealthIssues, NodeCause};
 
 /// The minimum `segment.bytes` of a topic. The segment size configs of the internal topics allow smaller
@@ -17,6 +20,9 @@ const SEGMENT_BYTES_MIN: i32 = 1 << 20;
 
 /// Returns the CreateTopics entry for a topic that is created automatically.
 pub(crate) fn automatic_topic(cache: &MetadataCache, name: &ByteString) -> CreatableTopic {
+    if *name == *DEAD_LETTERS_TOPIC {
+        return dead_letters_topic(&cache.config(), &cache.image());
+    }
     let mut topic = CreatableTopic {
         name: name.clone(),
         num_partitions: -1,
@@ -72,10 +78,32 @@ pub(crate) fn automatic_topic(cache: &MetadataCache, name: &ByteString) -> Creat
         }
         _ => Vec::new(),
     };
-    let settings =
-        configs.iter().map(|(name, value)| crate::log::topic_config::setting(name, value));
+    let settings = configs.iter().map(|(name, value)| setting(name, value));
     topic.configs = settings.collect();
     topic
+}
+
+/// Returns the CreateTopics entry of [`DEAD_LETTERS_TOPIC`]. It is as durable as the share groups' state, and keeps about five million
+/// pointers for any length of time.
+fn dead_letters_topic(config: &BrokerConfig, image: &Image) -> CreatableTopic {
+    let brokers = default_replication_factor(image);
+    let replicas = config.get(keys::SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR).min(brokers);
+    let min_isr = config.get(keys::SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR);
+    CreatableTopic {
+        name: DEAD_LETTERS_TOPIC.into(),
+        num_partitions: 1,
+        replication_factor: replicas,
+        configs: vec![
+            setting("cleanup.policy", "delete"),
+            setting("compression.type", "producer"),
+            setting("message.timestamp.type", "CreateTime"),
+            setting("min.insync.replicas", &min_isr.to_string()),
+            setting("retention.bytes", "1073741824"),
+            setting("retention.ms", "-1"),
+            setting("segment.bytes", "104857600"),
+        ],
+        ..Default::default()
+    }
 }
 
 /// Updates the health issues for topics that cannot be created. `is_only_voter` is true if this node is the

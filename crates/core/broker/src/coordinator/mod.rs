@@ -22,6 +22,7 @@ mod tests;
 pub mod transaction;
 pub(crate) mod transaction_markers;
 pub(crate) mod transaction_rpc;
+mod transaction_sync;
 
 use std::sync::Arc;
 
@@ -42,6 +43,7 @@ use self::share::ShareCoordinator;
 use self::share_persister::Persister;
 use self::transaction::TransactionCoordinator;
 use self::transaction_markers::{MarkerStep, UncommittedMarkers};
+use self::transaction_sync::TransactionSync;
 use crate::log::FlushListener;
 use crate::observability::health::{HealthIssues, NodeCause};
 
@@ -83,6 +85,7 @@ pub struct Coordinators {
     transactions: TransactionCoordinator,
     share_states: ShareCoordinator,
     markers: UncommittedMarkers,
+    transaction_sync: Arc<TransactionSync>,
     outboxes: Outboxes,
     lookups: LookupQueues,
     persister: Arc<Persister>,
@@ -101,6 +104,7 @@ impl Coordinators {
         let image = cache.image();
         let (markers, outboxes, persister, producer_ids) = <_>::default();
         Self {
+            transaction_sync: Arc::new(TransactionSync::new(&cache)),
             runtime,
             cache,
             peers,
@@ -158,6 +162,10 @@ impl Coordinators {
 
     /// Passes a new metadata image to the shards. They must see it before the request handlers do.
     pub(crate) fn publish(&self, image: &Arc<Image>, changed: &MetadataDelta) {
+        if changed.broker_configs || !changed.topics.is_empty() || !changed.topic_configs.is_empty()
+        {
+            self.transaction_sync.publish(image);
+        }
         let topics_deleted = changed.topics.iter().any(|id| image.topic_by_id(*id).is_none());
         for (topic, shards) in self.all() {
             let reconfigures =

@@ -17,6 +17,8 @@ mod submit;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 
+use super::transaction::TRANSACTIONS_TOPIC;
+use super::transaction_sync::TransactionSync;
 use ottla_config::BrokerConfig;
 use ottla_coordinator::{LogPosition, Machine, Output, Ticket};
 use ottla_locks::{Mutex, MutexGuard, RwLock};
@@ -127,6 +129,7 @@ enum State<M: Machine> {
 struct Active<M: Machine> {
     machine: M,
     settings: LogSettings,
+    transaction_sync: Arc<TransactionSync>,
     promises: BTreeMap<Ticket, Arc<Promise<M::Response>>>,
     /// The responses and actions that wait for the high watermark, in offset order.
     uncommitted: VecDeque<Uncommitted<M>>,
@@ -344,6 +347,7 @@ impl<M: Coordinator> CoordinatorRuntime<M> {
         let mut active = Box::new(Active {
             machine,
             settings,
+            transaction_sync: Arc::clone(&coordinators.transaction_sync),
             promises: BTreeMap::new(),
             uncommitted: VecDeque::new(),
             next_ticket: 0,
@@ -453,6 +457,7 @@ impl<M: Coordinator> CoordinatorRuntime<M> {
             return Err(PartitionError::NotLeader);
         };
         active.update_position(&shard.partition);
+        active.transaction_sync.before_append(&shard.partition);
         let outcome = shard.partition.append_marker(marker, bumped, now)?;
         active.machine.replay_end_marker(marker.producer_id, marker.end == TxnEnd::Commit);
         Ok(outcome)
@@ -499,6 +504,7 @@ impl<M: Coordinator> Shard<M> {
                 break;
             }
             active.update_position(&self.partition);
+            active.machine.set_expiry_suspended(coordinators.cache.clock().suspends_expiry(now));
             let output = active.machine.tick(now);
             effects.add(active.apply_output(&self.partition, output, None, now));
             active.machine.log_tick(coordinators);
@@ -649,10 +655,14 @@ impl<M: Machine> Active<M> {
             }
             let options =
                 BatchOptions { compression: self.settings.compression, ..BatchOptions::default() };
+            if output.producer.is_some() || partition.name.topic == TRANSACTIONS_TOPIC {
+                self.transaction_sync.before_append(partition);
+            }
             match shard_log::append(partition, &output, options, guard, now) {
                 Ok(outcome) => {
                     flush = outcome.flush;
                     must_append = false;
+                    self.machine.set_batch_time(now.wall);
                     self.replay(partition, &output, outcome.appended.base_offset);
                 }
                 Err(error) => {

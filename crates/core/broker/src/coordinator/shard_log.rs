@@ -127,6 +127,7 @@ fn replay_batch<M: Machine>(
 ) -> Result<u64, LoadError> {
     let header = batch.header();
     let corrupt = |reason: String| LoadError::Corrupt { offset: header.base_offset, reason };
+    machine.set_batch_time(header.max_timestamp);
     let mut count = 0;
     let producer = if header.is_transactional() { header.producer_id } else { ProducerId::NONE };
     for record in records(batch, &LIMITS).map_err(|e| corrupt(e.to_string()))? {

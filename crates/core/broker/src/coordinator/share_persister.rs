@@ -263,13 +263,14 @@ fn merge_writes(first: &mut ShareStateOperation, next: &ShareStateOperation) -> 
     use ShareStateOperation::Write;
     match (first, next) {
         (
-            Write { state_epoch, leader_epoch, start_offset, complete_count, batches },
+            Write { state_epoch, leader_epoch, start_offset, complete_count, batches, .. },
             Write {
                 state_epoch: state,
                 leader_epoch: leader,
                 start_offset: start,
                 complete_count: count,
                 batches: more,
+                ..
             },
         ) if (*state_epoch, *leader_epoch) == (*state, *leader) => {
             // Keep the larger start offset with its own count, because the count is relative to that offset.
@@ -291,6 +292,7 @@ mod tests {
         let write = |start_offset, complete_count| ShareStateOperation::Write {
             state_epoch: 0,
             leader_epoch: 0,
+            is_epoch_current: true,
             start_offset,
             complete_count,
             batches: Vec::new(),

@@ -12,6 +12,7 @@ use ottla_protocol::messages::{
     read_share_group_state_request as read, read_share_group_state_summary_request as summarize,
     write_share_group_state_request as write,
 };
+use ottla_protocol::private_tags::{EpochStarts, PrivateField};
 use ottla_protocol::{ErrorCode, Uuid, messages as m};
 use ottla_runtime::rpc::Sender;
 
@@ -175,14 +176,19 @@ fn encode_initialize(
 }
 
 fn encode_read(partition: i32, command: &ShareStateOperation) -> Option<read::PartitionData> {
-    let ShareStateOperation::Read { leader_epoch } = *command else { return None };
-    Some(read::PartitionData { partition, leader_epoch, ..Default::default() })
+    let ShareStateOperation::Read { leader_epoch, ref epoch_starts } = *command else {
+        return None;
+    };
+    let mut data = read::PartitionData { partition, leader_epoch, ..Default::default() };
+    epoch_starts.attach(&mut data.unknown_tagged_fields);
+    Some(data)
 }
 
 fn encode_write(partition: i32, command: &ShareStateOperation) -> Option<write::PartitionData> {
     let ShareStateOperation::Write {
         state_epoch,
         leader_epoch,
+        is_epoch_current,
         start_offset,
         complete_count,
         ref batches,
@@ -197,7 +203,7 @@ fn encode_write(partition: i32, command: &ShareStateOperation) -> Option<write::
         delivery_count: batch.count,
         ..Default::default()
     });
-    Some(write::PartitionData {
+    let mut data = write::PartitionData {
         partition,
         state_epoch,
         leader_epoch,
@@ -205,7 +211,11 @@ fn encode_write(partition: i32, command: &ShareStateOperation) -> Option<write::
         delivery_complete_count: complete_count,
         state_batches: batches.collect(),
         ..Default::default()
-    })
+    };
+    if is_epoch_current {
+        EpochStarts::attach_empty(&mut data.unknown_tagged_fields);
+    }
+    Some(data)
 }
 
 fn encode_summarize(partition: i32, _: &ShareStateOperation) -> Option<summarize::PartitionData> {

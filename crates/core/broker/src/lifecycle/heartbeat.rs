@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use ottla_config::keys;
 use ottla_locks::Mutex;
-use ottla_metadata::{ControllerCommand, ControllerResponse, MetadataEnd, StorageReport};
+use ottla_metadata::{
+    ControllerCommand, ControllerResponse, ExplicitMinIsr, MetadataEnd, StorageReport, WallClock,
+};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now};
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerRegistrationRequest};
+use ottla_protocol::private_tags::PrivateField;
 use ottla_replication::LocalLogs;
 use ottla_replication::partition::is_directory_id;
 use ottla_runtime::Runtime;
@@ -256,6 +259,9 @@ impl State {
     fn registration_command(&self, node: &NodeLifecycle) -> ControllerCommand {
         let mut request = self.registration.clone();
         MetadataEnd(node.quorum.committed_end()).attach(&mut request);
+        if node.cache.static_config().is_set("min.insync.replicas") {
+            ExplicitMinIsr.attach(&mut request.unknown_tagged_fields);
+        }
         ControllerCommand::BrokerRegistration(request)
     }
 
@@ -352,6 +358,8 @@ impl State {
             let mut request = node.heartbeat_request();
             node.quorum.liveness().attach_observations(&mut request);
             state.disks.attach(&mut request);
+            WallClock(now.wall).attach(&mut request.unknown_tagged_fields);
+            request.unknown_tagged_fields.sort();
             if state.stage == Stage::Registered {
                 // Show that the logs are being opened. Without an offset, the broker stays fenced; unlike
                 // `want_fence`, that does no harm if the heartbeat arrives late.
@@ -393,6 +401,9 @@ node.cache.epoch(), node.cache.node_id()
             self.silent_since = now.monotonic;
         }
         self.disks.on_heartbeat_response(&response);
+        if let Some(WallClock(majority)) = WallClock::read(&response.unknown_tagged_fields) {
+            node.cache.clock().set_majority(majority, now.monotonic);
+        }
         if StorageReport::is_requested(&response) {
             node.logs.reporter.request();
         }

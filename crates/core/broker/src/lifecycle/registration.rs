@@ -94,5 +94,8 @@ impl NodeLifecycle {
 }
 
 fn registered_features() -> impl Iterator<Item = features::Feature> {
-    features::SUPPORTED_FEATURES.iter().copied().chain([mirror::FEATURE])
+    features::SUPPORTED_FEATURES
+        .iter()
+        .copied()
+        .chain([mirror::FEATURE, features::DEAD_LETTER_FALLBACK])
 }

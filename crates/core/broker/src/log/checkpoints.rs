@@ -3,6 +3,7 @@
 mod cleaner_offsets;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use ottla_protocol::ids::{Offset, PartitionIndex};
 use ottla_replication::partition::{Directory, Partition};
@@ -81,11 +82,20 @@ impl Checkpoints {
 
     /// Like [`Self::write_high_watermarks`], for the log start offsets.
     fn write_log_starts(&self, directory: &Arc<Directory>) -> bool {
+        if !directory.changed.take_log_starts() {
+            return true;
+        }
+        let mut advanced = Vec::new();
+        for partition in self.ctx.replicas_in(directory) {
+            advanced.extend(partition.uncheckpointed_log_start().map(|start| (partition, start)));
+        }
         let start = Partition::log_start_to_checkpoint;
-        let has_failed = directory.changed.take_log_starts()
-            && self.write_checkpoint(directory, checkpoint::LOG_START, start).is_none();
+        let has_failed = self.write_checkpoint(directory, checkpoint::LOG_START, start).is_none();
         if has_failed {
             directory.changed.log_start();
+        }
+        for (partition, start) in advanced {
+            partition.log_start_checkpointed(start);
         }
         !has_failed
     }
@@ -232,6 +242,10 @@ impl Checkpoints {
                 .write(self.ctx.disk(), &directory.path)?;
         }
         entries.extend(unopened);
+        let has_own_rolls = self.ctx.has_own_rolls.load(Ordering::Acquire) && postponed.is_empty();
+        if name == checkpoint::RECOVERY_POINT && has_own_rolls {
+            entries.push((checkpoint::OWN_ROLLS, PartitionIndex(0), Offset::ZERO));
+        }
         checkpoint::write(self.ctx.disk(), &directory.path, name, entries)
     }
 }

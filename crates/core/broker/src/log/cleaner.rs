@@ -452,6 +452,10 @@ impl Cleaner {
         }
         let (progress, now) =
             (Checkpoints::cleaner_offset(state, partition), self.ctx.runtime.now());
+        // The wall clock decides when a tombstone goes, and when a record is old enough to be compacted.
+        if self.ctx.suspends_expiry(&state.directory, now) {
+            return Ok(None);
+        }
         let replication = self.replication(partition, now);
         let found = partition.with_replica(|log, offsets| {
             log.clean_backlog(rules, progress, replication, offsets.high_watermark, now)

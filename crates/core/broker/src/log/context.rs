@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use super::disk_usage::is_full;
 use ottla_config::keys;
-use ottla_protocol::ids::Monotonic;
+use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::Partitions;
 use ottla_replication::partition::{Directory, PAUSE_PATIENCE, Partition, PartitionId};
 use ottla_runtime::{MetadataCache, Scheduler};
@@ -37,6 +38,9 @@ pub(super) struct LogContext {
     pub(super) vacating: Claims,
     /// Set once startup has opened its logs. A log opened later is recovered even after a clean shutdown.
     pub(super) is_serving: AtomicBool,
+    /// Whether the recovery points have passed every record that an earlier process wrote. Shutdown clears it, so that
+    /// the files are then exactly Kafka's.
+    pub(super) has_own_rolls: AtomicBool,
     pub(super) postponed: Postponed,
 }
 
@@ -53,6 +57,15 @@ impl LogContext {
     /// Whether an operation other than an fsync has been running in the directory for [`PAUSE_PATIENCE`].
     pub(super) fn is_paused(&self, dir: &Path) -> bool {
         self.is_serving() && self.runtime.disk_pause(dir) >= PAUSE_PATIENCE
+    }
+
+    /// Whether a doubtful wall clock must delete nothing in the directory. A full disk overrides that.
+    pub(super) fn suspends_expiry(&self, directory: &Directory, now: Now) -> bool {
+        self.cache.clock().suspends_expiry(now) && !self.is_full(directory)
+    }
+
+    pub(super) fn is_full(&self, directory: &Directory) -> bool {
+        self.state_of(directory).is_some_and(|state| is_full(self, state))
     }
 
     pub(super) fn disk(&self) -> &dyn Disk {

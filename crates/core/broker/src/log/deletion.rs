@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::removed_replicas::RemovedReplicas;
 use ottla_config::keys;
 use ottla_protocol::ids::{Monotonic, PartitionIndex};
 use ottla_replication::partition::{Directory, Partition, RemovalReason};
@@ -17,16 +18,20 @@ use super::tasks::{DirectoryState, Task};
 /// The backoff before a deletion that failed for lack of disk space or file descriptors is retried.
 const RETRY_BACKOFF_MS: i64 = 10_000;
 
+/// The interval at which a kept replica is examined again.
+const KEPT_CHECK_MS: i64 = 2000;
+
 const DELETED_REPLICAS: LogSubject = LogSubject::per_ten_seconds("deleted replicas", 50);
 
 /// Renames discarded logs and segments, and removes them after a delay.
 pub(crate) struct Deleter {
     ctx: Arc<LogContext>,
+    removed: RemovedReplicas,
 }
 
 impl Deleter {
     pub(super) fn new(ctx: &Arc<LogContext>) -> Self {
-        Self { ctx: Arc::clone(ctx) }
+        Self { ctx: Arc::clone(ctx), removed: RemovedReplicas::new(ctx) }
     }
 
     /// Deletes the logs of removed replicas. Calls `unload` for each before it renames the log's directory. Later
@@ -189,7 +194,10 @@ impl Deleter {
             synced => synced?,
         }
         let delay_ms = self.ctx.cache.config().get(keys::LOG_SEGMENT_DELETE_DELAY_MS);
-        renamed.into_iter().for_each(|path| self.submit_removal(delay_ms, path));
+        for path in renamed {
+            self.removed.on_renamed(&path);
+            self.submit_removal(delay_ms, path);
+        }
         Ok(())
     }
 
@@ -228,8 +236,11 @@ impl Deleter {
         }
     }
 
-    /// Removes a directory that was renamed to `-delete`.
-    pub(crate) fn remove_directory(&self, path: PathBuf) {
+    /// Removes a directory that was renamed to `-delete`, unless it may have the last copy of its records.
+    pub(super) fn remove_directory(&self, directory: &Directory, path: PathBuf) {
+        if self.removed.must_keep(directory, &path) {
+            return self.submit_removal(KEPT_CHECK_MS, path);
+        }
         if let Err(error) = self.ctx.disk().remove_dir_all(&path) {
             tracing::warn!("failed to delete {}: {error}", path.display());
             if is_out_of_files(&error) {

@@ -1,9 +1,9 @@
 //! Flushes logs: on request, in the background to shorten crash recovery, and after recovery before serving.
 //!
-//! The background flush checks the dirty partitions every second. When one has waited
-//! `ottla.log.background.flush.ms`, it syncs all with one `syncfs`, or with single fsyncs if those are faster or
-//! `syncfs` cannot report errors. It writes the recovery points, and then idles for three times the duration of
-//! the flush. Startup and graceful shutdown sync in the same way.
+//! The background flush checks the dirty partitions every second. If one would exceed
+//! `ottla.log.background.flush.ms` before the next check, it syncs all with one `syncfs`, or with single fsyncs if
+//! those are faster or `syncfs` cannot report errors. It then idles for three times the duration of the
+//! flush. Startup and graceful shutdown sync in the same way.
 
 use std::io;
 use std::path::Path;
@@ -21,7 +21,7 @@ use super::context::LogContext;
 use super::tasks::DirectoryState;
 use super::{FlushListener, LogJob, id};
 
-/// The minimum interval between recovery point checkpoints, except right after a background flush.
+/// The minimum interval between recovery point checkpoints.
 const CHECKPOINT_INTERVAL_MS: i64 = 5000;
 
 /// The interval between checks for logs whose `flush.ms` has expired, in milliseconds.
@@ -32,7 +32,7 @@ pub(crate) const FLUSH_CHECK_MS: i64 = 1000;
 pub(super) struct FlushTimes {
     /// The earliest start of the next pass; [`Monotonic::NEVER`] while one runs. `flush.ms` also applies before then.
     next_pass: Monotonic,
-    last_checkpoint: Monotonic,
+    next_checkpoint: Monotonic,
 }
 
 /// Syncs logs and advances their recovery points.
@@ -80,6 +80,7 @@ impl Flusher {
             if partition.directory().id == directory.id {
                 directory.flush_deferred(id(partition), error);
             }
+            self.sync_records(partition);
             return self.ctx.runtime.retry(LogJob::Flush(Arc::clone(partition)));
         }
         if result.is_ok() {
@@ -92,6 +93,17 @@ impl Flusher {
         }
     }
 
+    /// Lets acknowledgements and the high watermark proceed while a full disk keeps a flush from completing.
+    fn sync_records(&self, partition: &Partition) {
+        let Some(work) = partition.record_sync_work() else { return };
+        match work.run() {
+            Ok(()) => partition.records_synced(work.covers),
+            Err(error) if is_temporary(&error) => return,
+            Err(error) => partition.flush_failed(&error.to_string()),
+        }
+        self.listener.on_flushed(partition);
+    }
+
     /// Whether [`Self::flush_aged`] has records to sync or recovery points to write, and may run now.
     pub(super) fn is_flush_check_due(&self, state: &DirectoryState) -> bool {
         let directory = &state.directory;
@@ -101,7 +113,7 @@ impl Flusher {
     }
 
     /// Flushes each log of a directory whose `flush.ms` has expired. Also flushes all its unsynced logs
-    /// together, once any of them has waited for `ottla.log.background.flush.ms`.
+    /// together, before any of them has waited for `ottla.log.background.flush.ms`.
     pub(super) fn flush_aged(&self, state: &DirectoryState) {
         let directory = &state.directory;
         let now = self.ctx.runtime.now();
@@ -120,7 +132,7 @@ impl Flusher {
                 .for_each(|partition| partition.directory().add_unsynced(id(partition)));
         }
         times.next_pass = Monotonic::NEVER;
-        let mut last_checkpoint = times.last_checkpoint;
+        let mut next_checkpoint = times.next_checkpoint;
         drop(times);
         if is_due {
             self.flush_together(directory, &all);
@@ -128,14 +140,14 @@ impl Flusher {
         all.iter().filter(|partition| partition.stays_unsynced(now)).for_each(|partition| {
             partition.directory().add_unsynced(id(partition));
         });
-        if is_due || now.monotonic >= last_checkpoint.plus_millis(CHECKPOINT_INTERVAL_MS) {
-            last_checkpoint = now.monotonic;
+        if now.monotonic >= next_checkpoint {
+            next_checkpoint = now.monotonic.plus_millis(CHECKPOINT_INTERVAL_MS);
             self.checkpoints.checkpoint_logs(state);
         }
         // Pause for three times as long as this pass took, to limit the load on a busy disk.
         let end = self.ctx.runtime.monotonic();
         let next_pass = end.plus(end.since(now.monotonic).saturating_mul(3));
-        *state.flush_times.lock() = FlushTimes { next_pass, last_checkpoint };
+        *state.flush_times.lock() = FlushTimes { next_pass, next_checkpoint };
     }
 
     /// Submits the flushes that `flush.ms` requires. Returns whether a background flush is due.
@@ -147,7 +159,9 @@ impl Flusher {
                 Unsynced::Due if partition.request_flush() => {
                     self.ctx.runtime.submit(LogJob::Flush(Arc::clone(partition)));
                 }
-                Unsynced::Since(waited_ms) => due |= age_ms >= 0 && waited_ms >= age_ms,
+                Unsynced::Since(waited_ms) => {
+                    due |= age_ms >= 0 && waited_ms >= age_ms - FLUSH_CHECK_MS;
+                }
                 Unsynced::Due | Unsynced::Nothing => {}
             }
         }
@@ -162,7 +176,7 @@ impl Flusher {
             match partition.begin_shared_flush() {
                 // Skip a replica that has moved to another directory: this sync may not cover its disk.
                 Some(Ok(_)) if partition.directory().id != directory.id => {
-                    partition.end_flush();
+                    self.cancel_flush(partition);
                     partition.directory().add_unsynced(id(partition));
                 }
                 Some(Ok(flush)) => {
@@ -170,7 +184,7 @@ impl Flusher {
                     flushes.push(flush);
                 }
                 Some(Err(error)) if error.is_fatal() => partition.flush_failed(&error.to_string()),
-                Some(Err(_)) => partition.end_flush(),
+                Some(Err(_)) => self.cancel_flush(partition),
                 None => {}
             }
         }
@@ -181,6 +195,7 @@ impl Flusher {
             Ok(true) => {
                 for (partition, covers) in started {
                     let needs_another_flush = partition.flushed(Ok(covers), self.ctx.runtime.now());
+                    self.listener.on_flushed(partition);
                     if needs_another_flush {
                         self.ctx.runtime.submit(LogJob::Flush(Arc::clone(partition)));
                     }
@@ -190,12 +205,28 @@ impl Flusher {
             Ok(false) => started.iter().for_each(|(partition, _)| self.flush(partition)),
             Err(error) if is_temporary(&error) => {
                 tracing::warn!("failed to flush in the background: {error}; retrying");
-                started.iter().for_each(|(partition, _)| partition.end_flush());
+                started.iter().for_each(|(partition, _)| self.cancel_flush(partition));
             }
             Err(error) => {
                 let reason = error.to_string();
-                started.iter().for_each(|(partition, _)| partition.flush_failed(&reason));
+                for (partition, _) in started {
+                    partition.flush_failed(&reason);
+                    self.listener.on_flushed(partition);
+                }
             }
+        }
+    }
+
+    /// Gives up a partition's part of a shared flush. Acknowledgements may have begun to wait for it.
+    fn cancel_flush(&self, partition: &Arc<Partition>) {
+        partition.end_flush();
+        self.flush_if_awaited(partition);
+    }
+
+    /// Submits a flush if the partition's high watermark waits for one.
+    pub(crate) fn flush_if_awaited(&self, partition: &Arc<Partition>) {
+        if partition.begin_awaited_flush() {
+            self.ctx.runtime.submit(LogJob::Flush(Arc::clone(partition)));
         }
     }
 
@@ -204,8 +235,10 @@ impl Flusher {
         self.recovered.lock().push(Arc::clone(partition));
     }
 
-    /// Syncs the logs that startup recovered, before their records are served.
-    pub(super) fn sync_recovered(&self) {
+    /// Syncs the logs that startup recovered, before their records are served. Returns whether all their
+    /// recovery points have advanced.
+    pub(super) fn sync_recovered(&self) -> bool {
+        let mut are_all_flushed = true;
         for directory in self.ctx.directories.iter().filter(|d| d.offline().is_none()) {
             let recovered = std::mem::take(&mut *self.recovered.lock());
             let (local, others) =
@@ -215,10 +248,13 @@ impl Flusher {
             let is_unsynced = |log: &Arc<Partition>| log.recovery_point() < log.log_end_offset();
             let unsynced: Vec<_> = local.into_iter().filter(is_unsynced).collect();
             if !unsynced.is_empty() {
+                are_all_flushed = false;
                 self.sync_unflushed(directory, &unsynced);
+                unsynced.iter().for_each(|log| self.flush_if_awaited(log));
             }
         }
         self.recovered.lock().clear();
+        are_all_flushed
     }
 
     /// Syncs a directory's existing files when a full disk kept a flush from writing files such as indexes.

@@ -6,15 +6,17 @@
 
 use std::collections::BTreeMap;
 
-use ottla_metadata::{Image, TopicImage};
+use ottla_metadata::{BrokerRegistration, Image, TopicImage};
 use ottla_protocol::Uuid;
-use ottla_protocol::ids::BrokerId;
+use ottla_protocol::ids::{BrokerId, Offset};
 
 /// The topics and log directories in the local metadata log, as the previous process left it.
 pub(crate) struct KnownTopics {
     ids_by_name: BTreeMap<String, Uuid>,
     /// The log directories that were online last. An offline one may still hold logs of deleted topics.
     directories: Vec<Uuid>,
+    /// The offset of the last metadata record.
+    last_offset: Offset,
 }
 
 impl KnownTopics {
@@ -23,7 +25,13 @@ impl KnownTopics {
         Self {
             ids_by_name: image.topics().map(|topic| (topic.name.to_string(), topic.id)).collect(),
             directories: image.broker(node).map(|node| node.log_dirs.clone()).unwrap_or_default(),
+            last_offset: image.provenance().offset,
         }
+    }
+
+    /// Whether a broker has started since the previous process last heard from the controller.
+    pub(crate) fn has_restarted(&self, broker: &BrokerRegistration) -> bool {
+        broker.epoch > self.last_offset.0
     }
 
     /// Whether a log in `directory` that has the topic's name is known to belong to `topic`, and not to a

@@ -22,11 +22,13 @@ mod blocked_workers;
 mod checkpoints;
 mod claims;
 mod cleaner;
+mod clock_hold;
 mod context;
 mod damage;
 mod deletion;
 mod disk_usage;
 mod flusher;
+mod hanging_transactions;
 mod known_topics;
 mod log_starts_by_id;
 mod moves;
@@ -36,6 +38,7 @@ mod preferred_dirs;
 mod record_times;
 mod recovery;
 mod rejections;
+mod removed_replicas;
 mod repair;
 mod restart_proof;
 mod retention;
@@ -50,13 +53,17 @@ mod tests;
 mod throttle;
 pub(crate) mod time_search;
 pub mod topic_config;
+mod truncated_records;
 mod unreadable;
 
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use self::clock_hold::ClockHold;
+use self::hanging_transactions::HangingTransactions;
 pub use self::tasks::DirectoryWork;
+use self::truncated_records::TruncatedRecords;
 pub(crate) use cleaner::CleanerStatus;
 pub(crate) use disk_usage::DiskUsage;
 pub(crate) use flusher::FLUSH_CHECK_MS;
@@ -65,7 +72,7 @@ pub(crate) use open::NewReplica;
 use ottla_config::TopicSettings;
 use ottla_locks::{Mutex, RwLock};
 use ottla_metadata::{Image, TopicImage};
-use ottla_replication::partition::{Directory, Partition, PartitionId};
+use ottla_replication::partition::{Directory, Endangered, Partition, PartitionId};
 use ottla_replication::{LocalLogs, Partitions};
 use ottla_runtime::rpc::ControllerClient;
 use ottla_runtime::{MetadataCache, Scheduler};
@@ -153,6 +160,9 @@ pub(crate) struct LogManager {
     pub(crate) reporter: Arc<StorageReporter>,
     pub(crate) disk_monitor: DiskMonitor,
     pub(crate) proof: RestartProof,
+    pub(crate) clock_hold: ClockHold,
+    truncated: TruncatedRecords,
+    transactions: HangingTransactions,
     metrics: Arc<Metrics>,
     /// Whether shutdown has closed the logs.
     is_closed: RwLock<bool>,
@@ -191,6 +201,7 @@ impl LogManager {
             claims: Claims::default(),
             vacating: Claims::default(),
             is_serving: AtomicBool::new(false),
+            has_own_rolls: AtomicBool::new(false),
             postponed: Postponed::default(),
         });
         let checkpoints = Arc::new(Checkpoints::new(&ctx));
@@ -207,6 +218,9 @@ impl LogManager {
             scrubber: Scrubber::new(&ctx),
             unreadable: UnreadableSegments::new(&ctx, unreadable_pages),
             proof: RestartProof::new(&ctx),
+            clock_hold: ClockHold::load(&ctx),
+            truncated: TruncatedRecords::new(&ctx),
+            transactions: HangingTransactions::new(&ctx),
             disk_monitor: DiskMonitor::new(&ctx, &reporter, &retention),
             ctx,
             checkpoints,
@@ -274,6 +288,7 @@ impl LogManager {
         let log = LogSettings::new(Arc::clone(settings), &self.ctx.cache.config(), jitter);
         let was_tiered = partition.topic_settings().tiering().is_some();
         partition.set_settings(log, Arc::clone(settings));
+        self.flusher.flush_if_awaited(partition);
         if was_tiered != settings.tiering().is_some() {
             // A tiered log derives its start offset from its leader epochs, which may be stale on disk.
             // The retention pass repeats the request if a running flush has captured the stale ones.
@@ -292,8 +307,15 @@ impl LocalLogs for LogManager {
         self.flusher.flush(partition);
     }
 
-    fn checkpoint_recovery_points(&self) {
-        self.run_all(DirectoryWork::RecoveryPoints);
+    fn keep_truncated(&self, partition: &Partition, records: Endangered) -> bool {
+        let is_closed = self.is_closed.read();
+        !*is_closed && self.truncated.keep(partition, records)
+    }
+
+    fn request_log_start_checkpoint(&self, directory: &Directory) {
+        if let Some(state) = self.ctx.state_of(directory) {
+            self.ctx.submit_work(state, DirectoryWork::LogStarts);
+        }
     }
 
     fn checkpoint_directory(&self, directory: &Directory) -> bool {

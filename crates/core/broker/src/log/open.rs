@@ -23,6 +23,7 @@ use super::damage::{Inspection, track_emptied};
 use super::postponed::OpenFailure;
 use super::recovery::RecoveryState;
 use super::repair::request_repair;
+use super::truncated_records::candidate::track_candidate;
 use super::{LogJob, LogManager};
 use crate::observability::health::NodeCause;
 
@@ -185,7 +186,7 @@ impl LogManager {
         }
         let replica = Replica { topic, index, state: partition, directory, recovery, path, is_new };
         match self.open_replica_log(&replica, config) {
-            Ok(OpenedLog { log, must_sync, high_watermark, is_emptied }) => {
+            Ok(OpenedLog { log, must_sync, high_watermark, is_emptied, is_candidate }) => {
                 let name = PartitionName {
                     topic: ByteString::from(&*topic.name),
                     topic_id: topic.id,
@@ -197,6 +198,12 @@ impl LogManager {
                 }
                 if is_emptied {
                     opened.mark_emptied();
+                }
+                if is_candidate {
+                    opened.mark_recovery_candidate();
+                }
+                if self.is_unproven(&replica) {
+                    self.transactions.on_unproven_open(&opened);
                 }
                 // An earlier leader may have copied records that this log has lost. That includes a partition that
                 // is added to an old topic: it may have existed before outdated metadata was restored.
@@ -290,7 +297,16 @@ impl LogManager {
         // Always recover a log that is opened after startup: a full disk may have interrupted its creation.
         let clean = recovery.is_clean() && !self.ctx.is_serving();
         let now = self.ctx.runtime.now();
-        let options = OpenLog { recovery_point, log_start_offset, clean, now };
+        let has_own_rolls = recovery.has_own_rolls(&topic.name, index);
+        let suspends_expiry = self.ctx.cache.clock().suspends_expiry(now);
+        let options = OpenLog {
+            recovery_point,
+            log_start_offset,
+            clean,
+            has_own_rolls,
+            suspends_expiry,
+            now,
+        };
         let config = self.ctx.cache.config();
         let settings =
             LogSettings::new(Arc::clone(topic_config), &config, self.ctx.runtime.random());
@@ -321,6 +337,7 @@ impl LogManager {
         let is_compared = replica.state.leader().is_none() && replica.state.replicas.len() > 1;
         let is_emptied = (is_compared || is_inspected)
             && track_emptied(self.ctx.disk(), path, &log, replica.state, is_damaged)?;
+        let is_candidate = self.track_candidate(replica, &log, high_watermark)?;
         let repairer = self.ctx.state_of(replica.directory).map(|state| &state.repairer);
         if !repairer.is_some_and(|it| it.trusts(&topic.name, index, &log, recovery.is_clean())) {
             log.require_repair();
@@ -335,7 +352,42 @@ impl LogManager {
         }
         // Keep the checkpointed offsets until here: after an error, the retry needs them.
         recovery.forget(&topic.name, index);
-        Ok(OpenedLog { log, must_sync, high_watermark, is_emptied })
+        Ok(OpenedLog { log, must_sync, high_watermark, is_emptied, is_candidate })
+    }
+
+    /// Whether a power failure may have hit the log, and perhaps the other nodes too.
+    fn is_unproven(&self, replica: &Replica<'_>) -> bool {
+        !replica.is_new && !replica.recovery.is_clean() && !self.proof.is_same_mount()
+    }
+
+    /// Returns whether the log is a recovery candidate. That matters only for records above the high watermark.
+    fn track_candidate(
+        &self,
+        replica: &Replica<'_>,
+        log: &Log,
+        high_watermark: Offset,
+    ) -> Result<bool, OpenError> {
+        if replica.state.replicas.len() == 1 || log.log_end_offset() <= high_watermark {
+            return Ok(false);
+        }
+        let has_become_one = self.is_recovery_candidate(replica, log);
+        Ok(track_candidate(self.ctx.disk(), &replica.path, log, has_become_one)?)
+    }
+
+    /// Whether an unclean recovery may elect a leader that lacks committed records of this broker's log. That takes a
+    /// restart of another replica and an epoch without a leader, which have happened or are still to come.
+    fn is_recovery_candidate(&self, replica: &Replica<'_>, log: &Log) -> bool {
+        // The restart proof covers a topic that syncs every record.
+        if !self.is_unproven(replica) || log.settings().topic.flush_messages == 1 {
+            return false;
+        }
+        let (image, state) = (self.ctx.cache.image(), replica.state);
+        let others = state.replicas.iter().filter(|id| **id != self.ctx.cache.node_id());
+        let mut others = others.filter_map(|id| image.broker(*id));
+        let has_skipped_epoch =
+            log.latest_epoch().is_none_or(|own| state.leader_epoch.0 - 1 > own.0);
+        state.leader().is_none()
+            || (has_skipped_epoch && others.any(|broker| self.known_topics.has_restarted(broker)))
     }
 
     /// Chooses a partition's log directory. The order of preference is: the directory that has its files, the
@@ -505,6 +557,8 @@ struct OpenedLog {
     high_watermark: Offset,
     /// Whether the log has lost all its records.
     is_emptied: bool,
+    /// See [`Partition::mark_recovery_candidate`].
+    is_candidate: bool,
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -24,6 +24,8 @@ pub(super) struct RecoveryState {
     /// The logs that have a recovery point but no directory: they were deleted just before a crash, or
     /// removed while the broker was down.
     missing_logs: checkpoint::Offsets,
+    /// Whether the recovery points have [`checkpoint::OWN_ROLLS`].
+    has_own_rolls: bool,
     recovery_points: Mutex<checkpoint::Offsets>,
     log_starts: Mutex<checkpoint::Offsets>,
     pub(super) log_starts_by_id: Option<LogStartsById>,
@@ -59,6 +61,12 @@ impl RecoveryState {
     pub(super) fn offsets(&self, topic: &str, index: PartitionIndex) -> (Offset, Offset) {
         let find = |name| self.entry(name, topic, index).unwrap_or(Offset::ZERO);
         (find(checkpoint::RECOVERY_POINT), find(checkpoint::LOG_START))
+    }
+
+    /// Whether this release has rolled a log's segments above its recovery point. A log without an entry may have been
+    /// copied into the directory.
+    pub(super) fn has_own_rolls(&self, topic: &str, index: PartitionIndex) -> bool {
+        self.has_own_rolls && self.entry(checkpoint::RECOVERY_POINT, topic, index).is_some()
     }
 
     pub(super) fn lacks_log(&self, topic: &str, index: PartitionIndex) -> bool {
@@ -137,7 +145,8 @@ fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryStat
         }
         Ok(found.offsets)
     };
-    let recovery_points = read(checkpoint::RECOVERY_POINT)?;
+    let mut recovery_points = read(checkpoint::RECOVERY_POINT)?;
+    let own_rolls = recovery_points.remove(&(checkpoint::OWN_ROLLS.to_owned(), PartitionIndex(0)));
     let mut missing_logs = recovery_points.clone();
     missing_logs.retain(|(topic, index), offset| {
         let path = directory.path.join(log_dir_name(topic, *index));
@@ -145,6 +154,7 @@ fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryStat
     });
     Ok(RecoveryState {
         missing_logs,
+        has_own_rolls: own_rolls.is_some(),
         recovery_points: Mutex::new(recovery_points),
         log_starts: Mutex::new(read(checkpoint::LOG_START)?),
         log_starts_by_id: LogStartsById::read(disk, &directory.path)?,

@@ -13,7 +13,6 @@ use super::checkpoints::Checkpoints;
 use super::claims::{CLAIM_TIMEOUT, log_name};
 use super::context::LogContext;
 use super::deletion::Deleter;
-use super::disk_usage::is_full;
 use super::id;
 use super::tasks::{DirectoryState, Task};
 
@@ -163,11 +162,13 @@ impl Retention {
         if !is_stalled && partition.with_replica(|log, _| log.is_tiered() && has_new_start(log))? {
             self.checkpoints.checkpoint_log_starts(&partition.directory());
         }
+        let is_expiry_suspended = self.ctx.suspends_expiry(&partition.directory(), now);
         let retired = partition.update_log(|log, offsets| {
             // A change may have been deferred while this pass waited for the lock.
             if partition.has_deferred_changes() {
                 return Ok(None);
             }
+            log.set_expiry_suspended(is_expiry_suspended);
             let before = Extent::of(log);
             let retired = if is_stalled {
                 log.enforce_retention_on_full_disk(offsets.high_watermark, now)?
@@ -188,8 +189,7 @@ impl Retention {
         let Some(retired) = retired else { return Ok(()) };
         let renamed = retired.names.run();
         // A full disk cannot wait for `file.delete.delay.ms`. Readers keep their open files.
-        let is_full =
-            self.ctx.state_of(&partition.directory()).is_some_and(|it| is_full(&self.ctx, it));
+        let is_full = self.ctx.is_full(&partition.directory());
         let due = if is_full { now.monotonic } else { retired.files.due };
         self.deleter.submit_deletion(due, retired.files);
         renamed.map_err(|error| partition.storage_failed(&error))
@@ -197,8 +197,12 @@ impl Retention {
 
     /// Evicts the producers that have been idle for `producer.id.expiration.ms`.
     pub(super) fn expire_producers(&self, directory: &Directory) {
+        let now = self.ctx.runtime.now();
+        if self.ctx.cache.clock().suspends_expiry(now) {
+            return;
+        }
         for partition in self.ctx.replicas_in(directory) {
-            partition.expire_producers(self.ctx.runtime.now());
+            partition.expire_producers(now);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Closes the logs at shutdown. A directory gets its clean shutdown marker only if all its logs are synced.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use ottla_protocol::ids::{Now, PartitionIndex};
 use ottla_replication::partition::{Directory, Partition};
@@ -13,10 +14,12 @@ impl LogManager {
     /// Stops the background work, closes every log and writes the checkpoints.
     pub(crate) fn close_logs(&self, now: Now) {
         *self.is_closed.write() = true;
+        self.ctx.has_own_rolls.store(false, Ordering::Release);
         self.cleaner.stop();
         self.ctx.states.iter().for_each(|state| state.scrub.stop());
         self.moves.stop();
         self.close_partitions(now);
+        self.ctx.directories.iter().for_each(|directory| self.clock_hold.store(directory));
         self.ctx.states.iter().for_each(|state| state.repairer.stop(&self.ctx, &self.checkpoints));
     }
 

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use ottla_config::TopicSettings;
 use ottla_metadata::Image;
@@ -90,7 +91,8 @@ impl LogManager {
     pub(crate) fn finish_opening(&self, image: &Image) -> Result<(), DirsError> {
         self.check_not_tiered(image)?;
         self.start_error.lock().take().map_or(Ok(()), Err)?;
-        self.flusher.sync_recovered();
+        let are_all_flushed = self.flusher.sync_recovered();
+        self.ctx.has_own_rolls.store(are_all_flushed, Ordering::Release);
         // Recovery may have truncated a log below its cleaner offset, which appends would hide.
         for state in self.ctx.states.iter().filter(|state| state.directory.offline().is_none()) {
             let _writing = state.directory.lock_checkpoints();
@@ -187,7 +189,8 @@ impl LogManager {
                         recovery.require_recovery();
                         self.promote(directory, log)?;
                     }
-                    dirs::LogKind::Normal | dirs::LogKind::Future | dirs::LogKind::Stray => {}
+                    dirs::LogKind::Stray => self.truncated.add_stray(directory, log),
+                    dirs::LogKind::Normal | dirs::LogKind::Future => {}
                 }
             }
         }

@@ -94,6 +94,8 @@ pub enum DirectoryWork {
     HighWatermarks,
     /// Checkpoints the recovery points and log start offsets.
     RecoveryPoints,
+    /// Checkpoints the log start offsets, for DeleteRecords.
+    LogStarts,
     /// Measures the free disk space.
     DiskUsage,
     /// Verifies the next stored batches.
@@ -102,6 +104,12 @@ pub enum DirectoryWork {
     Repair,
     /// Reads the unreadable pages again.
     RecheckUnreadable,
+    /// Stores the remaining hold on expiry after a jump of the wall clock.
+    ClockHold,
+    /// Deletes the copies of truncated records that have expired, and reports the others.
+    TruncatedRecords,
+    /// Reports the transactions that no coordinator will end.
+    HangingTransactions,
 }
 
 /// The state of one log directory's background work.
@@ -143,7 +151,11 @@ impl BackgroundTask {
         match &self.0 {
             Task::Directory(
                 state,
-                Work::HighWatermarks | Work::RecoveryPoints | Work::DiskUsage,
+                Work::HighWatermarks
+                | Work::RecoveryPoints
+                | Work::LogStarts
+                | Work::DiskUsage
+                | Work::ClockHold,
             ) => JobSequence::Checkpoints(state.number),
             Task::Directory(state, Work::FlushAged) => JobSequence::Flushes(state.number),
             Task::Directory(
@@ -152,7 +164,9 @@ impl BackgroundTask {
                 | Work::ExpireProducers
                 | Work::Scrub
                 | Work::Repair
-                | Work::RecheckUnreadable,
+                | Work::RecheckUnreadable
+                | Work::TruncatedRecords
+                | Work::HangingTransactions,
             )
             | Task::Retention(state, _)
             | Task::Delete(state, _)
@@ -235,6 +249,8 @@ impl LogManager {
             let is_needed = match work {
                 DirectoryWork::FlushAged => self.flusher.is_flush_check_due(state),
                 DirectoryWork::HighWatermarks => state.directory.changed.has_high_watermarks(),
+                DirectoryWork::ClockHold => self.clock_hold.needs_store(&state.directory),
+                DirectoryWork::TruncatedRecords => self.truncated.has_any_in(&state.directory),
                 DirectoryWork::Scrub => self.scrubber.resume(state),
                 DirectoryWork::RecheckUnreadable => {
                     self.unreadable.is_recheck_due(&state.directory)
@@ -243,6 +259,8 @@ impl LogManager {
                 DirectoryWork::Retention
                 | DirectoryWork::ExpireProducers
                 | DirectoryWork::RecoveryPoints
+                | DirectoryWork::LogStarts
+                | DirectoryWork::HangingTransactions
                 | DirectoryWork::DiskUsage => true,
             };
             if is_needed {
@@ -277,7 +295,9 @@ impl LogManager {
             }
             Task::Delete(_, work) => self.deleter.delete_segments(work),
             Task::DeleteDeferred(state) => self.deleter.delete_deferred(&state),
-            Task::RemoveDirectory(_, path) => self.deleter.remove_directory(path),
+            Task::RemoveDirectory(state, path) => {
+                self.deleter.remove_directory(&state.directory, path)
+            }
             Task::Clean(worker) => self.cleaner.run_worker(worker),
             Task::Move(worker) => self.moves.run_worker(worker),
             Task::RestartProof => self.proof.update(),
@@ -301,7 +321,11 @@ impl LogManager {
                 self.checkpoints.checkpoint_high_watermarks(&state.directory)
             }
             DirectoryWork::RecoveryPoints => self.checkpoints.checkpoint_logs(state),
+            DirectoryWork::LogStarts => self.checkpoints.checkpoint_log_starts(&state.directory),
+            DirectoryWork::HangingTransactions => self.transactions.check(&state.directory),
             DirectoryWork::DiskUsage => self.disk_monitor.check(state),
+            DirectoryWork::ClockHold => self.clock_hold.store(&state.directory),
+            DirectoryWork::TruncatedRecords => self.truncated.review(state),
             DirectoryWork::Scrub => self.scrubber.run_step(state),
             DirectoryWork::RecheckUnreadable => self.unreadable.recheck(&state.directory),
             DirectoryWork::Repair => {

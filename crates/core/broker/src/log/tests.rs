@@ -23,6 +23,8 @@ use super::{
     DirectoryWork, FlushListener, KnownTopics, LogJob, LogManager, LogManagerDeps, directories,
 };
 
+/// The setting with which the high watermark does not wait for a flush.
+const UNSYNCED: (&str, &str) = ("log.flush.interval.messages", "9223372036854775807");
 const LOG_DIR: &str = "/data/orders-0";
 const SEGMENT: &str = "/data/orders-0/00000000000000000000.log";
 
@@ -150,7 +152,7 @@ fn opening_a_partition_creates_its_log_and_reports_its_directory() {
 #[test]
 fn retention_deletes_expired_segments_through_a_delayed_job() {
     let disk = formatted_disk();
-    let settings = [("log.retention.ms", "1000"), ("log.segment.delete.delay.ms", "500")];
+    let settings = [("log.retention.ms", "1000"), ("log.segment.delete.delay.ms", "500"), UNSYNCED];
     let fixture = Fixture::start(&disk, &settings);
     let log_start = || fixture.partition.offsets(None).unwrap().log_start;
     fixture.append();

@@ -351,7 +351,11 @@ impl MetadataQuorum {
             self.runtime.submit(QuorumJob::StepRaft(Input::Tick.into()));
         }
         for command in commands {
-            drop(self.submit_locally(now, command));
+            let wall = match command {
+                ControllerCommand::ExpireTokens => self.cache.clock().expiry_time(now),
+                _ => now.wall,
+            };
+            drop(self.submit_locally(Now { wall, ..now }, command));
         }
         self.maybe_heal(now);
         self.state.lock().next_step().min(watch)

@@ -223,8 +223,14 @@ fn open_log(
     last: Provenance,
     now: Now,
 ) -> Result<Log, QuorumError> {
-    let options =
-        OpenLog { recovery_point: Offset::ZERO, log_start_offset: Offset::ZERO, clean: false, now };
+    let options = OpenLog {
+        has_own_rolls: false,
+        suspends_expiry: false,
+        recovery_point: Offset::ZERO,
+        log_start_offset: Offset::ZERO,
+        clean: false,
+        now,
+    };
     let disk = Arc::clone(&log_disk.disk);
     let (mut log, recovery) = Log::open(log_disk, dir.to_owned(), log_settings(config), options)?;
     snapshot::remove_partial(&*disk, dir);

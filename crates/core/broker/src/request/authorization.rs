@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_coordinator::TopicFilter;
+use ottla_metadata::names::DEAD_LETTERS_TOPIC;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::codec::UnknownTaggedFields;
 use ottla_protocol::mirror::MirrorCondition;
@@ -33,12 +34,25 @@ impl Context<'_> {
     /// Like [`Self::check`], for producing to, fetching from or listing the offsets of a topic. Brokers do that
     /// with `__remote_log_metadata`, for which ClusterAction is enough.
     pub(super) fn check_records(&self, operation: Operation, topic: &str) -> Result<(), ErrorCode> {
-        if topic == REMOTE_LOG_METADATA_TOPIC
-            && self.authorize_quietly(Operation::ClusterAction, Resource::Cluster)
-        {
+        let is_brokers_own = topic == REMOTE_LOG_METADATA_TOPIC
+            && self.authorize_quietly(Operation::ClusterAction, Resource::Cluster);
+        if is_brokers_own || (operation == Operation::Write && self.may_keep_dead_letters(topic)) {
             return Ok(());
         }
         self.check(operation, Resource::Topic(topic))
+    }
+
+    /// Whether `topic` is the internal dead-letter topic, and the client is a broker, which creates and writes it.
+    pub(super) fn may_keep_dead_letters(&self, topic: &str) -> bool {
+        topic == DEAD_LETTERS_TOPIC
+            && self.authorize_quietly(Operation::ClusterAction, Resource::Cluster)
+    }
+
+    /// Whether the client may read only some records of `topic`.
+    pub(super) fn filters_records_of(&self, topic: &str) -> bool {
+        topic == DEAD_LETTERS_TOPIC
+            && !self.is_from_this_node()
+            && !self.security.is_unrestricted(&self.connection.principal)
     }
 
     /// Checks Alter on the cluster if the tagged `fields` of a request's entry have a mirror condition.

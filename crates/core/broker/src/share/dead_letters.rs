@@ -7,11 +7,14 @@
 //! A share partition with such records has one [`Source`]. Each [`Destination`] has one write in progress, and the
 //! sources that arrive meanwhile share the next one. The steps for different log directories run in parallel.
 //!
+//! If the group's topic is unset or unusable, the source writes its exhausted records to the [`fallback`].
+//!
 //! Kafka's counterpart is `ShareGroupDLQStateManager`.
 
 mod batch;
 mod content;
 mod denial;
+pub(super) mod fallback;
 mod target;
 mod write;
 
@@ -20,6 +23,7 @@ use std::sync::Arc;
 
 use ottla_coordinator::{DeadLetters, ShareKey};
 use ottla_locks::Mutex;
+use ottla_metadata::names::DEAD_LETTERS_TOPIC;
 use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::partition::Directory;
@@ -81,6 +85,8 @@ struct Source {
     shared: Arc<SharedPartition>,
     /// The unwritten ranges in offset order.
     remaining: VecDeque<DeadLetters>,
+    /// While `remaining` goes to the fallback, the ranges that the group's own topic has yet to be offered.
+    postponed: Option<VecDeque<DeadLetters>>,
     failures: u32,
     failing_since: Option<Monotonic>,
     /// Whether a batch has got a permanent error since the last successful write.
@@ -156,6 +162,7 @@ impl Source {
         Self {
             shared: Arc::clone(shared),
             remaining: VecDeque::new(),
+            postponed: None,
             failures: 0,
             failing_since: None,
             was_rejected: false,
@@ -190,6 +197,10 @@ impl Source {
 
     /// Takes the share partition's new ranges. Ends the source if nothing is left to write.
     fn refill(mut self) -> Option<Self> {
+        if self.uses_fallback() && !self.remaining.is_empty() {
+            return Some(self);
+        }
+        self.remaining.extend(self.postponed.take().into_iter().flatten());
         let mut new = self.shared.new_dead_letters.0.lock();
         self.remaining.extend(new.take().into_iter().flatten());
         if self.remaining.is_empty() {
@@ -201,11 +212,23 @@ impl Source {
         Some(self)
     }
 
+    const fn uses_fallback(&self) -> bool {
+        self.postponed.is_some()
+    }
+
+    /// Moves the exhausted records among `failed` to the front, for the fallback.
+    fn divert_exhausted(&mut self, failed: &mut Vec<DeadLetters>) {
+        let exhausted: VecDeque<_> = failed.extract_if(.., |range| !range.rejected).collect();
+        if !exhausted.is_empty() {
+            self.postponed = Some(std::mem::replace(&mut self.remaining, exhausted));
+        }
+    }
+
     /// Removes the offsets up to `last`, and returns their ranges.
-    fn remove_through(&mut self, last: i64) -> Vec<(i64, i64)> {
+    fn remove_through(&mut self, last: i64) -> Vec<DeadLetters> {
         let mut removed = Vec::new();
         while let Some(range) = self.remaining.pop_front_if(|range| range.first <= last) {
-            removed.push((range.first, range.last.min(last)));
+            removed.push(DeadLetters { last: range.last.min(last), ..range });
             if range.last > last {
                 self.remaining.push_front(DeadLetters { first: last + 1, ..range });
             }
@@ -295,6 +318,14 @@ impl SharePartitionManager {
         let omitted = std::mem::take(&mut source.omitted);
         match result {
             Ok(()) | Err(WriteError::Disabled) => source.was_rejected = false,
+            Err(WriteError::Permanent(reason)) if source.uses_fallback() => {
+                self.retry_source(source, reason);
+                return None;
+            }
+            Err(WriteError::Denied(_)) if source.uses_fallback() => {
+                self.retry_source(source, "this broker's principal lacks ClusterAction");
+                return None;
+            }
             Err(WriteError::Permanent(reason)) => self.report_discarded(&source, reason),
             Err(WriteError::Retriable(reason)) => {
                 self.retry_source(source, reason);
@@ -310,17 +341,58 @@ impl SharePartitionManager {
         }
         self.end_denial(&mut source);
         (source.failures, source.failing_since) = (0, None);
-        let ranges = source.remove_through(last);
+        let mut covered = source.remove_through(last);
+        if result.is_ok() && source.uses_fallback() {
+            self.report_fallback();
+        } else if result.is_err() && self.may_fall_back(&source) {
+            source.divert_exhausted(&mut covered);
+        }
+        let ranges: Vec<_> = covered.iter().map(|range| (range.first, range.last)).collect();
         let counts = omitted.count_records(&ranges, result.is_ok());
         self.failures.add(&source.shared.key, counts, self.deps.runtime.monotonic());
         if let Some(change) = source.shared.update_records(|records| records.archive(&ranges)) {
             drop(self.persist(&source.shared, change));
         }
-        if source.remaining.is_empty() {
+        if source.remaining.is_empty() && source.postponed.as_ref().is_none_or(VecDeque::is_empty) {
             source.is_resumed = false;
             self.evict_group(&source.shared.key.group, self.deps.runtime.monotonic());
         }
         Some(source)
+    }
+
+    fn may_fall_back(&self, source: &Source) -> bool {
+        !source.uses_fallback()
+            && super::settings(&self.deps.cache, &source.shared.key.group)
+                .share_dead_letter_fallback
+    }
+
+    /// Reports new pointers. The message names no group and no topic, because its reader may not be allowed to see them.
+    fn report_fallback(&self) {
+        let now = self.deps.runtime.now();
+        self.deps.health.record(NodeCause::DeadLetters, DEAD_LETTERS_TOPIC, now, || {
+            format!(
+                "a share group without a usable dead-letter topic has given up on records. List them \
+                 with `ottla topic consume {DEAD_LETTERS_TOPIC} -o json`, and deliver \
+                 them again with `ottla topic redrive {DEAD_LETTERS_TOPIC} --group GROUP`"
+            )
+        });
+    }
+
+    /// Reports that exhausted records were discarded, unless the group has asked for that.
+    pub(super) fn report_missing_fallback(&self, group: &str) {
+        let cache = &self.deps.cache;
+        let is_wanted = super::own_settings(cache, group).share_dead_letter_fallback;
+        if !is_wanted || super::settings(cache, group).share_dead_letter_fallback {
+            return;
+        }
+        let now = self.deps.runtime.now();
+        self.deps.health.record(NodeCause::DeadLetters, DEAD_LETTERS_TOPIC, now, || {
+            format!(
+                "a share group has discarded exhausted records, because {DEAD_LETTERS_TOPIC} needs \
+                 share.version 2, and Ottla 0.3.0 or later on every registered node. Finish the \
+                 upgrade, and unregister retired nodes"
+            )
+        });
     }
 
     fn retry_source(&self, mut source: Source, reason: &str) {
@@ -329,12 +401,19 @@ impl SharePartitionManager {
         if source.failing_since.get_or_insert(now.monotonic).plus_millis(REPORT_AFTER_MS)
             <= now.monotonic
         {
+            let remedy = if source.uses_fallback() {
+                format!(
+                    "restore {DEAD_LETTERS_TOPIC}, or set the group's {}=false",
+                    fallback::FALLBACK_KEY
+                )
+            } else {
+                "restore the dead-letter topic, or remove the group's errors.deadletterqueue.topic.name".to_owned()
+            };
             // The subject differs from that of discarded records, so that neither issue hides the other.
             self.deps.health.record(NodeCause::DeadLetters, &format!("{} (retrying)", key.group), now, || {
                 format!(
                     "failed to write the dead letters of share group {}, so its consumers may have to \
-                     wait: {reason}; restore the dead-letter topic, or remove the group's \
-                     errors.deadletterqueue.topic.name to discard them",
+                     wait: {reason}; {remedy} to continue without it",
                     key.group
                 )
             });

@@ -102,6 +102,9 @@ impl SharePartitionManager {
         };
         self.failures.add(&shared.key, counts, now);
         let group = &shared.key.group;
+        if !failures.exhausted.is_empty() && failures.discarded > 0 {
+            self.report_missing_fallback(group);
+        }
         for batch in failures.exhausted {
             info_if!(
                 self.deps.cache.log_limits().allows(ARCHIVED, group, now),

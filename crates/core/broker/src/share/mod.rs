@@ -26,10 +26,11 @@ use batch_indexes::BatchIndexes;
 pub(crate) use batches::Batches;
 use bytestring::ByteString;
 use dead_letters::DeadLetterWriter;
+pub(crate) use dead_letters::fallback::{FALLBACK_KEY, readable_pointers};
 pub(crate) use dead_letters::{DeadLetterWork, denial_message};
 pub(crate) use failures::FailureCounts;
 use failures::Failures;
-use ottla_config::{GroupConfig, ShareRetryConfig, has_record_limit};
+use ottla_config::{GroupConfig, Settings, ShareRetryConfig, has_record_limit};
 use ottla_coordinator::{
     RetryBackoff, ShareChange, ShareKey, ShareLimits, ShareStateOperation, ShareStateRequest,
 };
@@ -37,6 +38,7 @@ use ottla_locks::Mutex;
 use ottla_metadata::ConfigResource;
 use ottla_metadata::features::SHARE_VERSION;
 use ottla_protocol::ids::{Monotonic, Now};
+use ottla_protocol::private_tags::EpochStarts;
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_replication::Partitions;
 use ottla_replication::partition::{PAUSE_PATIENCE, Partition};
@@ -56,6 +58,9 @@ use crate::observability::metrics::Metrics;
 
 /// The first `share.version` with dead-letter topics.
 const DEAD_LETTERS_VERSION: i16 = 2;
+
+/// The delay after a record's second release. Five deliveries then outlast an outage of 21 s.
+const DEFAULT_BACKOFF_MS: i64 = 3000;
 
 /// The components that the share partition manager depends on.
 pub(crate) struct ShareDeps {
@@ -194,7 +199,10 @@ impl SharePartitionManager {
             }
         };
         self.failures.add(key, FailureCounts::default(), self.deps.runtime.monotonic());
-        let operation = ShareStateOperation::Read { leader_epoch: epoch.0 };
+        let operation = ShareStateOperation::Read {
+            leader_epoch: epoch.0,
+            epoch_starts: partition.epoch_starts(),
+        };
         let loading = Arc::clone(&shared);
         let limits = limits(&settings(&self.deps.cache, &key.group));
         let backoff = retry_backoff(&self.deps.cache, &key.group);
@@ -211,7 +219,10 @@ impl SharePartitionManager {
     /// Discards a share partition if an administrator has altered or deleted its offsets. Reloading it in any
     /// case would duplicate the dead letters in flight.
     fn check_state_epoch(&self, shared: Arc<SharedPartition>) {
-        let operation = ShareStateOperation::Read { leader_epoch: shared.epoch.0 };
+        let operation = ShareStateOperation::Read {
+            leader_epoch: shared.current_epoch().0,
+            epoch_starts: EpochStarts::default(),
+        };
         let command = ShareStateRequest { key: shared.key.clone(), operation };
         let coordinators = &self.deps.coordinators;
         coordinators.persister().submit(coordinators, command, move |stored| {
@@ -232,7 +243,8 @@ impl SharePartitionManager {
         let promise = Promise::new();
         let operation = ShareStateOperation::Write {
             state_epoch: shared.state_epoch(),
-            leader_epoch: shared.epoch.0,
+            leader_epoch: shared.current_epoch().0,
+            is_epoch_current: true,
             start_offset: change.start_offset,
             complete_count: change.complete_count,
             batches: change.batches,
@@ -308,26 +320,34 @@ impl SharePartitionManager {
     }
 }
 
-/// Returns a group's configuration with this broker's defaults. The dead-letter topic is cleared if the
-/// cluster's `share.version` does not support it.
+/// Returns a group's configuration with this broker's defaults. The dead-letter topic and its fallback are
+/// cleared if the cluster does not support them.
 pub(crate) fn settings(cache: &MetadataCache, group: &str) -> GroupConfig {
     let image = cache.image();
-    let own = image.config(&ConfigResource::group(group)).cloned().unwrap_or_default();
-    let mut settings = GroupConfig::new(&own, &cache.config());
+    let mut settings = own_settings(cache, group);
     if image.feature(SHARE_VERSION) < DEAD_LETTERS_VERSION {
         settings.share_dead_letter_topic.clear();
+        settings.share_dead_letter_fallback = false;
     }
+    settings.share_dead_letter_fallback &= dead_letters::fallback::is_supported(&image);
     settings
+}
+
+fn own_settings(cache: &MetadataCache, group: &str) -> GroupConfig {
+    let own = cache.image().config(&ConfigResource::group(group)).cloned().unwrap_or_default();
+    GroupConfig::new(&own, &cache.config())
 }
 
 /// Returns a group's current retry backoff.
 pub(crate) fn retry_backoff(cache: &MetadataCache, group: &str) -> RetryBackoff {
     let image = cache.image();
-    let Some(own) = image.config(&ConfigResource::group(group)) else {
-        return RetryBackoff::default();
-    };
-    let config = ShareRetryConfig::new(own, &cache.config());
-    RetryBackoff { initial_ms: config.initial_ms, max_ms: config.max_ms }
+    let none = Settings::new();
+    let own = image.config(&ConfigResource::group(group)).unwrap_or(&none);
+    let ShareRetryConfig { initial_ms, max_ms } = ShareRetryConfig::new(own, &cache.config());
+    if initial_ms < 0 {
+        return RetryBackoff { initial_ms: DEFAULT_BACKOFF_MS, spares_first_retry: true, max_ms };
+    }
+    RetryBackoff { initial_ms, spares_first_retry: false, max_ms }
 }
 
 /// Whether a group's members acquire no more records than they ask for, whichever mode they request.
@@ -341,6 +361,7 @@ fn limits(config: &GroupConfig) -> ShareLimits {
         window: config.share_partition_max_record_locks.into(),
         lock_ms: config.share_record_lock_duration_ms.into(),
         dead_letters: !config.share_dead_letter_topic.is_empty(),
+        keeps_exhausted: config.share_dead_letter_fallback,
     }
 }
 

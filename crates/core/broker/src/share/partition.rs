@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
 use bytestring::ByteString;
 use ottla_config::{GroupConfig, OffsetReset};
@@ -39,6 +39,8 @@ pub(crate) struct SharedPartition {
     pub(super) partition: Arc<Partition>,
     /// The leader epoch in which the state was read. The share coordinator fences it once another leader reads.
     pub(super) epoch: LeaderEpoch,
+    /// The highest result of [`SharedPartition::current_epoch`]. The coordinator would fence a lower one.
+    written_epoch: AtomicI32,
     pub(super) new_dead_letters: NewDeadLetters,
     /// Whether pending dead letters kept this in memory after the group's last session had ended.
     pub(super) has_outlived_sessions: AtomicBool,
@@ -193,6 +195,7 @@ impl SharedPartition {
             key: key.clone(),
             partition: Arc::clone(partition),
             epoch,
+            written_epoch: AtomicI32::new(epoch.0),
             new_dead_letters: NewDeadLetters::default(),
             has_outlived_sessions: AtomicBool::new(false),
             state: Mutex::new(state),
@@ -239,6 +242,13 @@ impl SharedPartition {
     /// Whether another broker may have led the partition since the state was read.
     pub(super) fn is_stale(&self) -> bool {
         self.partition.offsets_if_led_since(self.epoch).is_err()
+    }
+
+    /// The leader epoch for a write. The coordinator compares it with the log's [`Partition::elections`], so it must
+    /// not be older than the records.
+    pub(super) fn current_epoch(&self) -> LeaderEpoch {
+        let current = self.partition.leader_epoch_if_led_since(self.epoch).unwrap_or(self.epoch);
+        LeaderEpoch(self.written_epoch.fetch_max(current.0, Ordering::Relaxed).max(current.0))
     }
 
     pub(super) fn is_locked(&self) -> bool {

@@ -26,7 +26,8 @@ struct Side {
 impl Side {
     fn new(settings: &[(&str, &str)]) -> Self {
         let disk = formatted();
-        let node = Node::start_with(&disk, settings).unwrap();
+        let node =
+            Node::start_with(&disk, &[&[crate::durability::UNSYNCED], settings].concat()).unwrap();
         let mut client = node.connect();
         let topic = CreatableTopic {
             name: "t".into(),

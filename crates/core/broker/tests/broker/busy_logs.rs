@@ -139,7 +139,11 @@ fn a_segment_that_rolls_during_a_flush_is_flushed_next() {
 fn flush_ms_applies_during_the_pause_after_a_slow_background_flush() {
     let disk = formatted();
     disk.refuse_tree_syncs();
-    let node = Node::start_with(&disk, &[("ottla.log.background.flush.ms", "0")]).unwrap();
+    let node = Node::start_with(
+        &disk,
+        &[("ottla.log.background.flush.ms", "0"), crate::durability::UNSYNCED],
+    )
+    .unwrap();
     let (slow, timed) = (topic(&node, "slow", &[]), topic(&node, "timed", &[("flush.ms", "1000")]));
     let delay = Arc::new(AtomicI64::new(0));
     let elapsed = Arc::clone(&delay);

@@ -187,7 +187,8 @@ fn a_coordinator_loads_messages_of_format_1() {
 
 #[test]
 fn a_marker_has_the_timestamp_type_of_its_topic() {
-    let (_disk, node) = start(&[("log.message.timestamp.type", "LogAppendTime")]);
+    let (_disk, node) =
+        start(&[("log.message.timestamp.type", "LogAppendTime"), crate::durability::UNSYNCED]);
     let marker = TxnMarker {
         producer_id: ProducerId(1),
         epoch: ProducerEpoch(0),

@@ -201,8 +201,14 @@ fn a_slice_that_is_intact_after_its_read_holds_what_was_there() {
         topic.segment_bytes = 2000;
         topic.index_interval_bytes = 200;
     });
-    let options =
-        OpenLog { recovery_point: Offset(0), log_start_offset: Offset(0), clean: true, now: NOW };
+    let options = OpenLog {
+        has_own_rolls: false,
+        suspends_expiry: false,
+        recovery_point: Offset(0),
+        log_start_offset: Offset(0),
+        clean: true,
+        now: NOW,
+    };
     let disk = Arc::new(MemDisk::with_dirs(&["/data"]));
     let (log, _) = Log::open(disk, PathBuf::from("/data/t-0"), config, options).unwrap();
     let log = Mutex::new(log);

@@ -21,6 +21,9 @@ use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 use ottla_test_node::node::{Client, Node, formatted, formatted_with};
 
+/// The setting with which a single replica acknowledges unsynced records.
+pub(crate) const UNSYNCED: (&str, &str) = ("log.flush.interval.messages", "9223372036854775807");
+
 fn call<R: ApiRequest>(node: &Node, client: &mut Client, version: i16, request: &R) -> R::Response {
     let frame = encode_request(version, 5, None, request).unwrap().bytes;
     client.send(node, frame.slice(4..));
@@ -88,24 +91,56 @@ fn after_a_power_cut(disk: &MemDisk) -> Node {
 }
 
 #[test]
+fn a_single_replica_syncs_before_it_acknowledges_unless_that_is_disabled() {
+    let flush_messages = |value| vec![("log.flush.interval.messages", value)];
+    for (settings, end) in [(vec![], 1), (flush_messages("1000"), 1), (vec![UNSYNCED], 0)] {
+        let disk = formatted();
+        let node = Node::start_with(&disk, &settings).unwrap();
+        let mut client = node.connect();
+        create(&node, &mut client, "t", 1);
+        produce(&node, &mut client, "t", 0);
+        assert_eq!(ends(&after_a_power_cut(&disk), "t", 0), (0, end), "{settings:?}");
+    }
+}
+
+#[test]
+fn a_record_is_synced_and_acknowledged_although_the_disk_is_too_full_for_a_flush() {
+    let disk = formatted();
+    let node = Node::start(&disk).unwrap();
+    let mut client = node.connect();
+    create(&node, &mut client, "t", 1);
+    disk.fail(Fault::on(OpKind::Write).path("*/t-0/leader-epoch*").error(Errno::NoSpace));
+    assert_eq!([0, 1].map(|_| produce_unless_parked(&node, "t")), [true, false]);
+    node.pass(1000);
+    let replica =
+        node.broker.partitions.get(node.broker.image().topic("t").unwrap().id, 0).unwrap();
+    assert_eq!((replica.recovery_point(), replica.high_watermark()), (Offset(0), Offset(2)));
+    assert_eq!(ends(&after_a_power_cut(&disk), "t", 0), (0, 2));
+}
+
+/// Whether a record is acknowledged without time passing.
+fn produce_unless_parked(node: &Node, topic: &str) -> bool {
+    let mut client = node.connect();
+    client.ask(node, 9, &crate::cluster::produce_request_with(topic, "v", BatchOptions::default()));
+    client.response().is_some()
+}
+
+#[test]
 fn what_was_written_some_time_ago_survives_a_power_cut_though_nobody_asked_for_a_flush() {
     for shared in [true, false] {
         let disk = formatted();
         if !shared {
             disk.refuse_tree_syncs();
         }
-        let node = Node::start(&disk).unwrap();
+        let node = Node::start_with(&disk, &[UNSYNCED]).unwrap();
         let mut client = node.connect();
         create(&node, &mut client, "t", 30);
         for partition in 0..30 {
             produce(&node, &mut client, "t", partition);
         }
-        node.pass(1000);
         assert_eq!(ends(&after_a_power_cut(&disk), "t", 7), (0, 0), "too early for a flush");
         let before = disk.count(OpKind::Sync);
-        for _ in 0..10 {
-            node.pass(1000);
-        }
+        node.pass(1000);
         let cut = after_a_power_cut(&disk);
         for partition in 0..30 {
             assert_eq!(ends(&cut, "t", partition), (0, 1), "partition {partition}, {shared}");
@@ -118,7 +153,7 @@ fn what_was_written_some_time_ago_survives_a_power_cut_though_nobody_asked_for_a
 #[test]
 fn a_start_after_a_crash_reads_again_only_what_is_young() {
     let disk = formatted();
-    let node = Node::start(&disk).unwrap();
+    let node = Node::start_with(&disk, &[UNSYNCED]).unwrap();
     let mut client = node.connect();
     create(&node, &mut client, "t", 1);
     for _ in 0..4000 {
@@ -474,7 +509,7 @@ fn a_node_gives_up_without_its_metadata_or_without_all_its_data() {
 #[test]
 fn dropping_a_broker_closes_a_log_whose_flush_waits_for_a_retry() {
     let disk = formatted();
-    let node = Node::start(&disk).unwrap();
+    let node = Node::start_with(&disk, &[UNSYNCED]).unwrap();
     let mut client = node.connect();
     create(&node, &mut client, "t", 1);
     produce(&node, &mut client, "t", 0);

@@ -268,6 +268,7 @@ const OF_CONNECTIONS: &[(&str, &str)] = &[
 const TESTED_ALONE: &[&str] = &[
     "cordoned.log.dirs",
     "ottla.log.level",
+    "ottla.min.insync.replicas.pending",
     "ottla.recovery.history",
     "ottla.remote.storage.id",
     "ottla.remote.storage.kept.until",
@@ -288,12 +289,14 @@ const OF_OTHER_GROUPS: &[&str] = &[
     "group.consumer.assignment.interval.ms",
     "group.share.assignment.interval.ms",
     "group.streams.assignment.interval.ms",
+    "ottla.group.share.retry.backoff.ms",
 ];
 
 /// Settings of dead-letter topics; `share.rs` tests them.
 const OF_DEAD_LETTERS: &[&str] = &[
     "errors.deadletterqueue.auto.create.topics.enable",
     "errors.deadletterqueue.topic.name.prefix",
+    "ottla.group.share.dead.letters.fallback.enable",
 ];
 
 /// Keys and certificates, which `integration-tests/suites/security/test_tls.py` replaces while

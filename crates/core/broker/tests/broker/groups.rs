@@ -391,3 +391,38 @@ fn a_load_is_retried_after_file_descriptors_ran_out() {
     node.pass(2000);
     assert_eq!(committed(&node), (ErrorCode::None, Some(5)));
 }
+
+#[test]
+fn the_offsets_of_a_consumer_group_expire_only_after_it_has_been_empty_for_the_retention() {
+    let settings = [
+        ("offsets.retention.minutes", "1"),
+        ("offsets.retention.check.interval.ms", "1000"),
+        ("group.consumer.session.timeout.ms", "60000"),
+    ];
+    let disk = formatted();
+    let node = start_with(&disk, &settings);
+    ask(&node, 8, &commit(7));
+    let pass_seconds = |node: &Node, seconds| (0..seconds).for_each(|_| node.pass(1000));
+    let heartbeat = |member_epoch| m::ConsumerGroupHeartbeatRequest {
+        group_id: GROUP.into(),
+        member_id: "m".into(),
+        member_epoch,
+        rebalance_timeout_ms: 1000,
+        subscribed_topic_names: Some(vec!["t".into()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    pass_seconds(&node, 30);
+    assert_eq!(ask(&node, 1, &heartbeat(0)).error_code, 0);
+    pass_seconds(&node, 50);
+    assert_eq!(ask(&node, 1, &heartbeat(-1)).error_code, 0);
+    pass_seconds(&node, 5);
+
+    // The next coordinator reads that time from the log.
+    ottla_test_node::node::set_wall_clock_lead(85_000);
+    let node = Node::start_with(&disk.crash_keep_all(), &settings).unwrap();
+    pass_seconds(&node, 50);
+    assert_eq!(committed(&node), (ErrorCode::None, Some(7)));
+    pass_seconds(&node, 10);
+    assert_eq!(committed(&node), (ErrorCode::None, None));
+}

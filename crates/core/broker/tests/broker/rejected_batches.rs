@@ -30,7 +30,11 @@ struct Rig {
 impl Rig {
     fn new(disk: MemDisk, settings: &[(&str, &str)]) -> Self {
         let unverified = [("transaction.partition.verification.enable", "false")];
-        let node = Node::start_with(&disk, &[&unverified, settings].concat()).unwrap();
+        let node = Node::start_with(
+            &disk,
+            &[&unverified[..], &[crate::durability::UNSYNCED], settings].concat(),
+        )
+        .unwrap();
         let mut request = create();
         request.topics[0].num_partitions = 1;
         node.connect().ask(&node, 7, &request);

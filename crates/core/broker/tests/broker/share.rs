@@ -1,6 +1,7 @@
 //! Share groups on the leader of a partition, with requests as members send them.
 
 mod backoff;
+mod fallback;
 mod queue;
 
 use ottla_broker::observability::health::NodeCause;
@@ -97,8 +98,38 @@ fn a_group_that_was_set_ahead_of_the_log_waits_for_it() {
     assert!(found.acquired_records.is_empty());
 }
 
+#[test]
+fn a_group_receives_the_records_that_reuse_the_offsets_of_a_lost_tail() {
+    let disk = formatted();
+    let (node, request) = backlog(&disk, 0);
+    configure(&node, (2, "t"), &[("flush.messages", "9223372036854775807")]);
+    let mut produce = crate::fetch::produce();
+    produce.topic_data[0].partition_data.truncate(1);
+    let (mut client, request) =
+        (node.connect(), m::ShareFetchRequest { max_records: 9, ..request });
+    for _ in 0..2 {
+        call(&node, 9, &produce);
+    }
+    assert_eq!(partitions_with_records(&client.call(&node, 1, &request)), [0]);
+    assert_eq!(take(&node, &mut client, 1, true), 0);
+
+    // The second restart comes before the group returns, and after the log has grown again.
+    let disk = disk.crash_drop_all();
+    let node = Node::start_with(&disk, &SETTINGS).unwrap();
+    for offset in 0..3 {
+        assert_eq!(
+            call(&node, 9, &produce).responses[0].partition_responses[0].base_offset,
+            offset
+        );
+    }
+    let node = Node::start_with(&disk.crash_keep_all(), &SETTINGS).unwrap();
+    // The first fetch does not wait until the coordinator has synced the new state.
+    let mut client = node.connect();
+    assert_eq!([0, 1].map(|epoch| take(&node, &mut client, epoch, false)), [0, 3]);
+}
+
 /// Alters the configuration of a topic (2), a broker (4) or a group (32).
-fn configure(node: &Node, (resource_type, name): (i8, &str), settings: &[(&str, &str)]) {
+pub(crate) fn configure(node: &Node, (resource_type, name): (i8, &str), settings: &[(&str, &str)]) {
     use m::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
     let configs = settings.iter().map(|(name, value)| AlterableConfig {
         name: (*name).into(),

@@ -22,6 +22,7 @@ fn start() -> (Node, Arc<Partition>) {
 
 fn start_on(disk: &MemDisk) -> (Node, Arc<Partition>) {
     let settings = [
+        crate::durability::UNSYNCED,
         ("log.dirs", "/data,/more"),
         ("offsets.topic.num.partitions", "2"),
         ("group.initial.rebalance.delay.ms", "3000"),

@@ -593,6 +593,52 @@ fn a_marker_counts_when_it_is_synced_where_acknowledgements_wait_for_that() {
     );
 }
 
+/// Both topics sync every record, and the coordinators' topics would sync none.
+fn node_with_synced_topics() -> (MemDisk, Node) {
+    let (disk, node) = node(&[crate::durability::UNSYNCED]);
+    for topic in [TOPIC, OTHER] {
+        crate::share::configure(&node, (2, topic), &[("flush.messages", "1")]);
+    }
+    (disk, node)
+}
+
+#[test]
+fn a_transaction_over_synced_topics_survives_a_power_failure_with_its_offsets() {
+    for commits_before in [true, false] {
+        let (disk, node) = node_with_synced_topics();
+        let mut producer = Producer::init(&node, "a");
+        assert_eq!(producer.send(&node, 12, TOPIC), ErrorCode::None);
+        assert_eq!(commit_offset(&node, producer, 5), ErrorCode::None);
+        if commits_before {
+            assert_eq!(producer.end(&node, true), ErrorCode::None);
+        }
+        let node = Node::start(&disk.crash_drop_all()).unwrap();
+        if !commits_before {
+            assert_eq!(producer.end(&node, true), ErrorCode::None);
+        }
+        assert_eq!(look(&node, TOPIC).batches, 1);
+        assert_eq!(committed_offset(&node), (ErrorCode::None, 5));
+    }
+}
+
+#[test]
+fn a_transaction_that_its_coordinator_has_lost_raises_a_health_issue() {
+    let (disk, node) = node(&[crate::durability::UNSYNCED]);
+    let producer = Producer::init(&node, "a");
+    assert_eq!(producer.send(&node, 12, TOPIC), ErrorCode::None);
+    let disk = disk.crash_keep_all();
+    disk.put("/data/__transaction_state-0/00000000000000000000.log", &[]);
+    let node = Node::start(&disk).unwrap();
+    let is_reported_after = |seconds| {
+        (0..seconds).for_each(|_| node.pass(1000));
+        node.broker.health_issues().iter().any(|it| it.cause.name() == "hanging-transaction")
+    };
+    assert!(!is_reported_after(70));
+    assert!(is_reported_after(30));
+    call(&node, 2, &marker_request(producer, producer.epoch, 0));
+    assert!(!is_reported_after(10));
+}
+
 #[test]
 fn no_batch_overtakes_one_that_is_being_verified() {
     // Adding the partition waits for the disk here.

@@ -35,12 +35,18 @@ macro_rules! topic_settings {
                 /// The value of the topic setting with this name.
                 pub $field: $ty,
             )?)*
+            /// Whether somebody has set `flush.messages` or its broker default to the highest value. A leader without
+            /// in-sync followers then acknowledges unsynced records, as in Kafka.
+            pub is_sync_disabled: bool,
         }
 
         impl TopicSettings {
             /// Fills each field with the value for its row.
             pub(crate) fn from_rows(value: impl Fn(&KeyDef) -> crate::Value) -> Self {
-                Self { $($($field: crate::field::read(&value(&const { $row })),)?)* }
+                Self {
+                    $($($field: crate::field::read(&value(&const { $row })),)?)*
+                    is_sync_disabled: false,
+                }
             }
 
             /// Sets the field of `row`, if it has one.

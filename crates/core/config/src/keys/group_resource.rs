@@ -60,13 +60,23 @@ pub(super) const KEYS: &[KeyDef] = &per_resource([
     )
     .valid(OneOf(&["client", "record_limit"]))
     .read(),
+    KeyDef::boolean(
+        "ottla.share.dead.letters.fallback.enable",
+        Is("true"),
+        "Whether a record that reaches the delivery count limit gets a pointer in \
+         `__share_group_dead_letters` if this share group has no usable dead letter topic.",
+    )
+    .synonyms(&["ottla.group.share.dead.letters.fallback.enable"])
+    .read(),
     KeyDef::int(
         "ottla.share.retry.backoff.ms",
-        Is("0"),
+        Is("-1"),
         "How long a record waits after a member of this share group first releases it; 0 for no \
-         delay. The delay doubles with each further delivery.",
+         delay. The delay doubles with each further delivery. With -1, the first retry is immediate, \
+         and the second waits 3 s.",
     )
-    .valid(Between(0, 900_000))
+    .valid(Between(-1, 900_000))
+    .synonyms(&["ottla.group.share.retry.backoff.ms"])
     .read(),
     KeyDef::int(
         "ottla.share.retry.backoff.max.ms",

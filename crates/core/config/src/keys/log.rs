@@ -118,11 +118,7 @@ broker_settings! {
         "Bytes of records between index entries. A smaller value speeds up offset lookups and \
          makes indexes larger.",
     );
-    pub LOG_FLUSH_INTERVAL_MESSAGES: i64 = topic_default("log.flush.interval.messages").doc(
-        "Number of records after which a partition is flushed to disk. 1 makes every acknowledged \
-         record durable. By default, durability relies on replication.",
-    )
-    .high();
+    pub LOG_FLUSH_INTERVAL_MESSAGES: i64 = topic_default("log.flush.interval.messages").high();
     pub LOG_FLUSH_INTERVAL_MS: Option<i64> = KeyDef::long(
         "log.flush.interval.ms",
         Null,

@@ -97,7 +97,8 @@ broker_settings! {
     pub DEFAULT_REPLICATION_FACTOR: i32 = KeyDef::int(
         "default.replication.factor",
         Is("1"),
-        "Default replication factor of a new topic.",
+        "Default replication factor of a new topic. Unless it is set, a topic gets one replica per \
+         registered broker, up to 3.",
     );
     pub OTTLA_TOPIC_REPLICATION_FACTOR_MIN: Option<i16> = KeyDef::short(
         topic_limits::REPLICATION_FACTOR_MIN,

@@ -166,9 +166,10 @@ broker_settings! {
     .valid(Between(-1, 1 << 30));
     pub OTTLA_LOG_BACKGROUND_FLUSH_MS: i64 = KeyDef::long(
         "ottla.log.background.flush.ms",
-        Is("10000"),
-        "Age at which written records are flushed to disk in the background, so that crash \
-         recovery reads only newer records; -1 leaves flushing to the operating system.",
+        Is("1000"),
+        "Age by which the background flush of written records starts. It limits what a power \
+         failure of all replicas loses, and what crash recovery reads. The age is checked every \
+         second; -1 leaves flushing to the operating system.",
     )
     .valid(AtLeast(-1))
     .cluster_wide();

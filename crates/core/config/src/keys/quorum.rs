@@ -180,6 +180,13 @@ broker_settings! {
     )
     .low()
     .internal();
+    pub OTTLA_MIN_INSYNC_REPLICAS_PENDING: Option<String> = KeyDef::string(
+        "ottla.min.insync.replicas.pending",
+        Null,
+        "Marks a new cluster whose third broker will raise the default `min.insync.replicas` to 2.",
+    )
+    .cluster_wide()
+    .internal();
     pub OTTLA_RECOVERY_HISTORY: Option<String> = KeyDef::string(
         "ottla.recovery.history",
         Null,

@@ -9,7 +9,8 @@ use crate::def::Valid::AtLeast;
 broker_settings! {
     pub MIN_INSYNC_REPLICAS: i32 = topic_default("min.insync.replicas").doc(
         "Minimum number of in-sync replicas (ISR) for a write with acks=all to be accepted. With \
-         a replication factor of 3, a value of 2 tolerates the loss of any one broker.",
+         a replication factor of 3, a value of 2 tolerates the loss of any one broker. Unless it is \
+         set, it becomes 2 in a new cluster that has three brokers before its first topic.",
     )
     .high();
     pub UNCLEAN_LEADER_ELECTION_ENABLE: bool = topic_default("unclean.leader.election.enable").doc(

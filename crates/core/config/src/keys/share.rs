@@ -269,6 +269,20 @@ broker_settings! {
     )
     .valid(AtLeast(1))
     .unused();
+    pub OTTLA_GROUP_SHARE_DEAD_LETTERS_FALLBACK_ENABLE: bool = KeyDef::boolean(
+        "ottla.group.share.dead.letters.fallback.enable",
+        Is("true"),
+        "Default of a share group's `ottla.share.dead.letters.fallback.enable`. Kafka behaves like \
+         `false`.",
+    )
+    .cluster_wide();
+    pub OTTLA_GROUP_SHARE_RETRY_BACKOFF_MS: i32 = KeyDef::int(
+        "ottla.group.share.retry.backoff.ms",
+        Is("-1"),
+        "Default of a share group's `ottla.share.retry.backoff.ms`. Kafka behaves like 0.",
+    )
+    .valid(Between(-1, 900_000))
+    .cluster_wide();
     pub SHARE_COORDINATOR_WRITE_TIMEOUT_MS: i32 = KeyDef::int(
         "share.coordinator.write.timeout.ms",
         Is("5000"),

@@ -74,8 +74,9 @@ topic_settings! {
     pub flush_messages: i64 = KeyDef::long(
         "flush.messages",
         Is("9223372036854775807"),
-        "Number of records after which a partition is flushed to disk. 1 makes every acknowledged \
-         record durable.",
+        "Number of records after which a partition is flushed to disk. With 1, every replica syncs \
+         before an acknowledgement. Otherwise only a leader without in-sync followers does, unless \
+         the highest value is set explicitly.",
     )
     .valid(AtLeast(1))
     .synonyms(&["log.flush.interval.messages"]);

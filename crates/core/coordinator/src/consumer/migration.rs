@@ -266,7 +266,7 @@ impl GroupCoordinatorShard {
             return None;
         }
         let (image, id, epoch) = (self.topics.image(), &classic.id, classic.generation);
-        let epochs = GroupEpochs { group: epoch, assignment: epoch, assigned_at: 0 };
+        let epochs = GroupEpochs { group: epoch, assignment: epoch, ..GroupEpochs::default() };
         let mut group = ConsumerGroup { epochs, ..Default::default() };
         let mut currents = Vec::new();
         for (member_id, member) in &classic.members {

@@ -134,6 +134,25 @@ impl StateBatches {
         }
     }
 
+    /// Drops the state of `end` and all later offsets.
+    pub(super) fn prune_from(&mut self, end: i64) {
+        self.0.split_off(&end);
+        if let Some(last) = self.0.values_mut().next_back() {
+            last.last = last.last.min(end - 1);
+        }
+    }
+
+    /// Returns the offset after the last batch.
+    pub(super) fn end(&self) -> Option<i64> {
+        self.0.values().next_back().map(|batch| batch.last.saturating_add(1))
+    }
+
+    /// Counts the offsets that are acknowledged or archived.
+    pub(super) fn finished_offsets(&self) -> i64 {
+        let finished = self.0.values().filter(|batch| batch.state.is_final());
+        finished.fold(0, |sum, batch| sum.saturating_add(batch.last - batch.first + 1))
+    }
+
     /// Returns the batches in order.
     pub(super) fn to_vec(&self) -> Vec<StateBatch> {
         self.0.values().copied().collect()

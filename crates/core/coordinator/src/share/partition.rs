@@ -6,7 +6,8 @@
 //! offset ranges without gaps or overlaps.
 //!
 //! Without a retry backoff, [`ShareLimits::window`] limits the window's length, as in Kafka. With one, a record may
-//! stay unfinished for a long time, so the limit applies to the unfinished records. The finished ones between them
+//! stay unfinished for a long time, so the limit applies to the unfinished records; with the default one, only while a
+//! record waits. The finished ones between them
 //! then form single ranges, in memory and in the stored state, which bounds the ranges to twice the limit.
 
 mod acquisition;
@@ -59,6 +60,8 @@ pub struct ShareLimits {
     /// Whether failed records are written to a dead-letter topic before they are archived
     /// (KIP-1191).
     pub dead_letters: bool,
+    /// Whether records that reach the delivery count limit get dead letters even without such a topic.
+    pub keeps_exhausted: bool,
 }
 
 /// A range of records that a fetch has acquired for a member.
@@ -197,7 +200,7 @@ impl SharePartition {
         if offsets >= WINDOW_OFFSETS_MAX {
             return 0;
         }
-        if self.backoff.is_enabled() {
+        if self.limits_unfinished_records() {
             let unfinished = offsets - self.ranges.finished_offsets();
             return (self.limits.window - unfinished).max(0);
         }
@@ -354,12 +357,12 @@ impl SharePartition {
         let rejected = action == AckAction::Reject;
         let is_exhausted = range.count >= self.limits.delivery_count;
         if !rejected && !is_exhausted {
-            let is_delayed = action == AckAction::Release && self.backoff.is_enabled();
+            let is_delayed = action == AckAction::Release && self.backoff.delays(range.count);
             range.state = DeliveryState::Available;
             range.released_at = is_delayed.then_some(now);
             return;
         }
-        if self.limits.dead_letters {
+        if self.limits.dead_letters || (self.limits.keeps_exhausted && !rejected) {
             range.state = DeliveryState::Archiving;
             let Range { first, last, count, .. } = *range;
             change.dead_letters.push(DeadLetters { first, last, count, rejected });
@@ -380,7 +383,8 @@ impl SharePartition {
             first: range.first,
             last: range.last,
             count: range.count,
-            rejected: range.count < self.limits.delivery_count,
+            // Without a dead-letter topic, only exhausted records wait here, even if the limit has risen since.
+            rejected: self.limits.dead_letters && range.count < self.limits.delivery_count,
         });
         letters.collect()
     }
@@ -470,7 +474,7 @@ impl SharePartition {
         if change.batches.is_empty() {
             return None;
         }
-        if self.backoff.is_enabled() {
+        if self.limits_unfinished_records() {
             change.batches = self.merge_finished(change.batches);
         }
         self.advance();

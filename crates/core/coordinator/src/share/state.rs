@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use ottla_metadata::Image;
+use ottla_protocol::codec::UnknownTaggedFields;
 use ottla_protocol::codec::{DecodeError, LogRecord as _, decode_exact};
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, ProducerId};
 use ottla_protocol::log_record::{decode_value, encode_key, encode_value, key_type};
@@ -18,6 +19,7 @@ use ottla_protocol::messages::{
     ShareSnapshotKey, ShareSnapshotValue, ShareUpdateKey, ShareUpdateValue, share_snapshot_value,
     share_update_value,
 };
+use ottla_protocol::private_tags::{EpochStarts, PrivateField};
 use ottla_protocol::{ErrorCode, Uuid};
 
 use super::batch::{DeliveryState, StateBatch, StateBatches};
@@ -92,6 +94,8 @@ pub enum ShareStateOperation {
     Read {
         /// The leader epoch of the partition leader that sends the request.
         leader_epoch: i32,
+        /// Where the partition may have lost the end of its log.
+        epoch_starts: EpochStarts,
     },
     /// WriteShareGroupState: persists a change that the partition leader made.
     Write {
@@ -99,6 +103,8 @@ pub enum ShareStateOperation {
         state_epoch: i32,
         /// The leader epoch of the partition leader that sends the request.
         leader_epoch: i32,
+        /// Whether `leader_epoch` is known not to be older than the records.
+        is_epoch_current: bool,
         /// The share partition's start offset, or -1 to leave it unchanged.
         start_offset: i64,
         /// The number of acknowledged or archived records at or above the start offset.
@@ -176,6 +182,8 @@ struct StoredState {
     updates: usize,
     state_epoch: i32,
     leader_epoch: i32,
+    /// Whether the last write said so; see [`EpochStarts`]. An operator's offset has no epoch.
+    is_epoch_current: bool,
     start_offset: i64,
     complete_count: i32,
     batches: StateBatches,
@@ -191,6 +199,7 @@ impl StoredState {
             updates: 0,
             state_epoch,
             leader_epoch: 0,
+            is_epoch_current: false,
             start_offset,
             complete_count: if start_offset == Offset::NONE.0 { -1 } else { 0 },
             batches: StateBatches::default(),
@@ -215,7 +224,7 @@ impl StoredState {
             create_timestamp: self.created,
             write_timestamp: now.wall.0,
             state_batches: batches.collect(),
-            ..Default::default()
+            unknown_tagged_fields: epoch_fields(self.is_epoch_current),
         };
         LogRecord { key: snapshot_key(key), value: Some(written(encode_value(&value, VERSION))) }
     }
@@ -241,6 +250,31 @@ impl StoredState {
         ShareState { start_offset, complete_count, ..self.summary() }
     }
 
+    /// Returns the state for the leader in `leader_epoch`, if this one describes records that an election has lost.
+    /// New records have their offsets, and would count as delivered.
+    fn without_lost_records(&self, epoch_starts: &EpochStarts, leader_epoch: i32) -> Option<Self> {
+        let is_next = |epoch: &LeaderEpoch| epoch.0 > self.leader_epoch && epoch.0 <= leader_epoch;
+        let (_, Offset(kept_end)) = *epoch_starts.0.iter().find(|(epoch, _)| is_next(epoch))?;
+        if !self.is_epoch_current || self.batches.end().unwrap_or(self.start_offset) <= kept_end {
+            return None;
+        }
+        let mut batches = self.batches.clone();
+        batches.prune_from(kept_end);
+        Some(Self {
+            leader_epoch,
+            start_offset: self.start_offset.min(kept_end),
+            complete_count: i32::try_from(batches.finished_offsets()).unwrap_or(i32::MAX),
+            batches,
+            ..*self
+        })
+    }
+
+    /// Returns the update that changes only the leader epoch.
+    const fn update_to_epoch(&self, leader_epoch: i32) -> StateUpdate {
+        let Self { is_epoch_current, start_offset, complete_count, .. } = *self;
+        StateUpdate { leader_epoch, is_epoch_current, start_offset, complete_count }
+    }
+
     fn update(&mut self, start_offset: i64, complete_count: i32, batches: &[StateBatch]) {
         // Updates may arrive out of order, so never move the start offset backwards.
         self.start_offset = self.start_offset.max(start_offset);
@@ -254,8 +288,17 @@ impl StoredState {
 #[derive(Clone, Copy)]
 struct StateUpdate {
     leader_epoch: i32,
+    is_epoch_current: bool,
     start_offset: i64,
     complete_count: i32,
+}
+
+fn epoch_fields(is_epoch_current: bool) -> UnknownTaggedFields {
+    let mut fields = UnknownTaggedFields::default();
+    if is_epoch_current {
+        EpochStarts::attach_empty(&mut fields);
+    }
+    fields
 }
 
 fn snapshot_key(key: &ShareKey) -> bytes::Bytes {
@@ -288,16 +331,19 @@ impl ShareCoordinatorShard {
                 records.push(new.snapshot(key, now));
                 Ok(new.summary())
             }
-            ShareStateOperation::Read { leader_epoch } => {
+            ShareStateOperation::Read { leader_epoch, epoch_starts } => {
                 let stored = stored.ok_or(ErrorCode::InvalidRequest)?;
                 if leader_epoch < stored.leader_epoch {
                     return Err(ErrorCode::FencedLeaderEpoch);
                 }
-                if leader_epoch > stored.leader_epoch {
-                    let StoredState { start_offset, complete_count, .. } = *stored;
-                    let update = StateUpdate { leader_epoch, start_offset, complete_count };
+                let rewound = stored.without_lost_records(&epoch_starts, leader_epoch);
+                if let Some(rewound) = &rewound {
+                    records.push(rewound.snapshot(key, now));
+                } else if leader_epoch > stored.leader_epoch {
+                    let update = stored.update_to_epoch(leader_epoch);
                     records.push(self.update_record(key, stored, update, &[], now));
                 }
+                let stored = rewound.as_ref().unwrap_or(stored);
                 Ok(ShareState {
                     batches: stored.batches.to_vec(),
                     leader_epoch,
@@ -307,6 +353,7 @@ impl ShareCoordinatorShard {
             ShareStateOperation::Write {
                 state_epoch,
                 leader_epoch,
+                is_epoch_current,
                 start_offset,
                 complete_count,
                 batches,
@@ -321,7 +368,8 @@ impl ShareCoordinatorShard {
                 if state_epoch < stored.state_epoch {
                     return Err(ErrorCode::FencedStateEpoch);
                 }
-                let update = StateUpdate { leader_epoch, start_offset, complete_count };
+                let update =
+                    StateUpdate { leader_epoch, is_epoch_current, start_offset, complete_count };
                 records.push(self.update_record(key, stored, update, &batches, now));
                 Ok(ShareState::none(ErrorCode::None))
             }
@@ -347,13 +395,13 @@ impl ShareCoordinatorShard {
         batches: &[StateBatch],
         now: Now,
     ) -> LogRecord {
-        let StateUpdate { leader_epoch, start_offset, complete_count } = update;
+        let StateUpdate { leader_epoch, is_epoch_current, start_offset, complete_count } = update;
         // Writes may arrive out of order, so never go below the stored start offset. Take
         // `complete_count` from the same write, because it counts from that write's start offset.
         let (start_offset, complete_count) =
             (start_offset, complete_count).max((stored.start_offset, stored.complete_count));
         if stored.updates >= self.config.updates_per_snapshot {
-            let mut next = StoredState { leader_epoch, ..stored.clone() };
+            let mut next = StoredState { leader_epoch, is_epoch_current, ..stored.clone() };
             next.update(start_offset, complete_count, batches);
             return next.snapshot(key, now);
         }
@@ -370,7 +418,7 @@ impl ShareCoordinatorShard {
             start_offset,
             delivery_complete_count: complete_count,
             state_batches: batches.collect(),
-            ..Default::default()
+            unknown_tagged_fields: epoch_fields(is_epoch_current),
         };
         let ShareKey { group, topic_id, partition } = key.clone();
         let key = ShareUpdateKey { group_id: group, topic_id, partition };
@@ -406,6 +454,7 @@ impl ShareCoordinatorShard {
                     updates: 0,
                     state_epoch: value.state_epoch,
                     leader_epoch: value.leader_epoch,
+                    is_epoch_current: EpochStarts::is_in(&value.unknown_tagged_fields),
                     start_offset: value.start_offset,
                     complete_count: value.delivery_complete_count,
                     batches,
@@ -432,6 +481,7 @@ impl ShareCoordinatorShard {
                 });
                 let batches: Vec<StateBatch> = batches.collect();
                 stored.leader_epoch = value.leader_epoch;
+                stored.is_epoch_current = EpochStarts::is_in(&value.unknown_tagged_fields);
                 stored.update(value.start_offset, value.delivery_complete_count, &batches);
                 stored.updates += 1;
             }

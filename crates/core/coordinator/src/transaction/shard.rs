@@ -44,6 +44,8 @@ pub struct TransactionCoordinatorShard {
     pub(super) timed_out: Option<TimedOut>,
     /// The transactional ids that the latest [`Machine::tick`] deleted, also for the broker's log.
     pub(super) expired: Vec<ByteString>,
+    /// See [`Machine::set_expiry_suspended`].
+    pub(super) is_expiry_suspended: bool,
     /// The transactional ids whose latest records are still above the high watermark.
     changed: Uncommitted<ByteString>,
     /// The coordinator epoch: the leader epoch of the shard's partition.
@@ -87,6 +89,7 @@ impl Machine for TransactionCoordinatorShard {
             epoch: LeaderEpoch::NONE,
             timed_out: None,
             expired: Vec::new(),
+            is_expiry_suspended: false,
             changed: Uncommitted::default(),
             prepared: 0,
             now: None,
@@ -175,6 +178,10 @@ impl Machine for TransactionCoordinatorShard {
 
     fn next_deadline(&self) -> Option<Monotonic> {
         self.timers.next()
+    }
+
+    fn set_expiry_suspended(&mut self, is_suspended: bool) {
+        self.is_expiry_suspended = is_suspended;
     }
 
     fn replay(

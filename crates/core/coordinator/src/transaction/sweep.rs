@@ -7,7 +7,7 @@ use ottla_protocol::ids::{Monotonic, Now, ProducerId, Timestamp};
 use super::records;
 use super::shard::{Out, TransactionCoordinatorShard};
 use super::state::TransactionState;
-use super::transition::KIP_890;
+use super::transition::{KIP_890, Transaction};
 
 /// The maximum tombstones of expired transactional ids in one batch.
 const TOMBSTONES_MAX: usize = 1_000;
@@ -99,11 +99,10 @@ impl TransactionCoordinatorShard {
     /// Emits one batch of tombstones for expired transactional ids, and schedules the next check.
     fn expire_ids(&mut self, now: Now, out: &mut Out) {
         let latest = now.wall.0.saturating_sub(self.config.expiration_ms);
-        let expired = self
-            .ids
-            .iter()
-            .filter(|(_, entry)| entry.txn.state.may_expire() && entry.txn.updated.0 <= latest)
-            .map(|(id, _)| id);
+        let is_expired = |txn: &Transaction| {
+            !self.is_expiry_suspended && txn.state.may_expire() && txn.updated.0 <= latest
+        };
+        let expired = self.ids.iter().filter(|(_, entry)| is_expired(&entry.txn)).map(|(id, _)| id);
         let mut bytes = 0;
         for id in expired.take(TOMBSTONES_MAX) {
             let tombstone = records::tombstone(id);

@@ -17,8 +17,13 @@ use ottla_testkit::Rng;
 use crate::consumers::image;
 use crate::node::{GroupNode, Node};
 
-const LIMITS: ShareLimits =
-    ShareLimits { delivery_count: 5, window: 2000, lock_ms: 1000, dead_letters: false };
+const LIMITS: ShareLimits = ShareLimits {
+    delivery_count: 5,
+    window: 2000,
+    lock_ms: 1000,
+    dead_letters: false,
+    keeps_exhausted: false,
+};
 const ALL: Acquire = Acquire { mode: AcquireMode::Batches, records_max: 500, batch_size: 500 };
 
 fn at(millis: i64) -> Monotonic {
@@ -177,6 +182,7 @@ fn every_record_has_one_owner_and_reaches_a_terminal_state() {
             window: *rng.pick(&[7, 50, 2000]),
             lock_ms: 500,
             dead_letters: rng.chance(1, 2),
+            keeps_exhausted: false,
         };
         let mut log: Vec<(i64, i64)> = Vec::new();
         let mut end = 0;
@@ -481,14 +487,46 @@ pub(crate) fn submit(
 }
 
 #[test]
+fn only_state_with_a_current_epoch_is_rewound_to_the_start_of_the_next_epoch() {
+    use ottla_protocol::ids::{LeaderEpoch, Offset};
+    use ottla_protocol::private_tags::EpochStarts;
+    for updates_per_snapshot in [0, 3] {
+        for (is_epoch_current, start_offset) in [(true, 10), (false, 110)] {
+            let config = ShareCoordinatorConfig { updates_per_snapshot };
+            let mut node = Node::<ShareCoordinatorShard>::new(config);
+            let begin = ShareStateOperation::Initialize { state_epoch: 0, start_offset: -1 };
+            let write = ShareStateOperation::Write {
+                state_epoch: 0,
+                leader_epoch: 1,
+                is_epoch_current,
+                start_offset: 110,
+                complete_count: 0,
+                batches: Vec::new(),
+            };
+            submit(&mut node, "g", begin);
+            submit(&mut node, "g", write);
+            node.reload(true);
+            let starts = [(1, 0), (2, 10), (3, 160)].map(|(e, o)| (LeaderEpoch(e), Offset(o)));
+            let read = ShareStateOperation::Read {
+                leader_epoch: 3,
+                epoch_starts: EpochStarts(starts.into()),
+            };
+            assert_eq!(submit(&mut node, "g", read).start_offset, start_offset);
+        }
+    }
+}
+
+#[test]
 fn share_state_is_persisted_fenced_and_deleted() {
     let mut node =
         Node::<ShareCoordinatorShard>::new(ShareCoordinatorConfig { updates_per_snapshot: 3 });
-    let read = |leader_epoch| ShareStateOperation::Read { leader_epoch };
+    let read =
+        |leader_epoch| ShareStateOperation::Read { leader_epoch, epoch_starts: Default::default() };
     let write =
         |state_epoch, leader_epoch, start_offset, first, state| ShareStateOperation::Write {
             state_epoch,
             leader_epoch,
+            is_epoch_current: false,
             start_offset,
             complete_count: 1,
             batches: vec![StateBatch { first, last: first + 1, state, count: 1 }],
@@ -568,6 +606,7 @@ fn a_late_write_changes_neither_the_start_offset_nor_its_complete_count() {
             let write = ShareStateOperation::Write {
                 state_epoch: 0,
                 leader_epoch: 0,
+                is_epoch_current: false,
                 start_offset,
                 complete_count,
                 batches: Vec::new(),
@@ -617,6 +656,7 @@ fn with_state(start_offset: i64, batches: Vec<StateBatch>) -> Node<ShareCoordina
     let write = ShareStateOperation::Write {
         state_epoch: 1,
         leader_epoch: 0,
+        is_epoch_current: false,
         start_offset,
         complete_count: 0,
         batches,
@@ -635,7 +675,11 @@ fn overlapping_state_batches_merge_by_delivery_count_and_then_by_state() {
         let new = StateBatch { first: 3, last: 5, state, count };
         let split = vec![StateBatch { last: 2, ..old }, new, StateBatch { first: 6, ..old }];
         let mut node = with_state(0, vec![old, new]);
-        let read = submit(&mut node, "g", ShareStateOperation::Read { leader_epoch: 0 });
+        let read = submit(
+            &mut node,
+            "g",
+            ShareStateOperation::Read { leader_epoch: 0, epoch_starts: Default::default() },
+        );
         assert_eq!(read.batches, if wins { split } else { vec![old] }, "{new:?}");
     }
 }

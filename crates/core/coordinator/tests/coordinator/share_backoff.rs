@@ -10,9 +10,15 @@ use ottla_testkit::Rng;
 
 use crate::node::Node;
 
-const LIMITS: ShareLimits =
-    ShareLimits { delivery_count: 5, window: 4, lock_ms: 1000, dead_letters: true };
-const BACKOFF: RetryBackoff = RetryBackoff { initial_ms: 100, max_ms: 500 };
+const LIMITS: ShareLimits = ShareLimits {
+    delivery_count: 5,
+    window: 4,
+    lock_ms: 1000,
+    dead_letters: true,
+    keeps_exhausted: false,
+};
+const BACKOFF: RetryBackoff =
+    RetryBackoff { initial_ms: 100, spares_first_retry: false, max_ms: 500 };
 const GAP: i8 = 0;
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
@@ -36,6 +42,7 @@ impl Coordinator {
         self.submit(ShareStateOperation::Write {
             state_epoch: 0,
             leader_epoch: 0,
+            is_epoch_current: false,
             start_offset,
             complete_count,
             batches,
@@ -122,7 +129,11 @@ fn the_stored_ranges_stay_below_twice_the_window_and_keep_every_unfinished_recor
         let mut rng = Rng::new(seed);
         let limits = ShareLimits { window: 20, ..LIMITS };
         let mut partition = SharePartition::new(limits, 0, &[]);
-        partition.set_backoff(RetryBackoff { initial_ms: 900_000, max_ms: 900_000 });
+        partition.set_backoff(RetryBackoff {
+            initial_ms: 900_000,
+            spares_first_retry: false,
+            max_ms: 900_000,
+        });
         let mut coordinator = Coordinator::start();
         let mut waiting = Vec::new();
         while partition.end() < 4000 {
@@ -149,10 +160,16 @@ fn the_stored_ranges_stay_below_twice_the_window_and_keep_every_unfinished_recor
             while !changes.is_empty() {
                 coordinator.write(changes.swap_remove(rng.below(changes.len() as u64) as usize));
             }
-            let stored = coordinator.submit(ShareStateOperation::Read { leader_epoch: 0 });
+            let stored = coordinator.submit(ShareStateOperation::Read {
+                leader_epoch: 0,
+                epoch_starts: Default::default(),
+            });
             assert!(stored.batches.len() <= 2 * waiting.len() + 22, "seed {seed}: {stored:?}");
         }
-        let stored = coordinator.submit(ShareStateOperation::Read { leader_epoch: 0 });
+        let stored = coordinator.submit(ShareStateOperation::Read {
+            leader_epoch: 0,
+            epoch_starts: Default::default(),
+        });
         let mut reloaded = SharePartition::new(limits, stored.start_offset, &stored.batches);
         assert_eq!(fetch(&mut reloaded, partition.end(), 0), waiting, "seed {seed}");
         let summary = coordinator.submit(ShareStateOperation::ReadSummary);

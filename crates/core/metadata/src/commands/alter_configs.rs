@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::replication_defaults::{self, MIN_ISR};
 use ottla_config::{
     BrokerConfig, BrokerLayer, Change, Kind, Operation, REMOTE_STORAGE_ID, SCHEMA_TOPICS_IN_USE,
     Settings, TopicSettings, enables_tiering,
@@ -26,9 +27,9 @@ use crate::image::{ConfigResource, TopicImage};
 use crate::record::VersionedRecord;
 use crate::{mirror, recovery_history, remote_tombstones};
 
-const MIN_ISR: &str = "min.insync.replicas";
 /// The cluster-wide configs in which Ottla keeps its own state. AlterConfigs keeps them if a request omits them.
-const STATE_KEYS: [&str; 5] = [
+const STATE_KEYS: [&str; 6] = [
+    replication_defaults::PENDING_KEY,
     LEDGER_KEY,
     recovery_history::KEY,
     remote_tombstones::KEY,
@@ -203,7 +204,11 @@ fn alter(
             check_login_modules(&delta)?;
             check_store_id(env, &resource, &delta)?;
             check_default_policy(env, &resource, &delta)?;
-            records(env, &resource, &delta)
+            let mut records = records(env, &resource, &delta)?;
+            if changes.iter().any(|change| change.name == MIN_ISR) {
+                records.extend(replication_defaults::end_pending(env.image));
+            }
+            Ok(records)
         }
     }
 }

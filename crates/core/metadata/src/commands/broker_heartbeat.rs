@@ -3,7 +3,8 @@
 //!
 //! Broker states change as in Kafka's `BrokerHeartbeatManager`.
 
-use ottla_protocol::ids::{BrokerId, Offset};
+use crate::wall_clocks::WallClock;
+use ottla_protocol::ids::{BrokerId, Now, Offset};
 use ottla_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationChangeRecord,
 };
@@ -77,8 +78,20 @@ impl Run for BrokerHeartbeatRequest {
         if UnreadableReplicas::is_in(&self.unknown_tagged_fields) {
             UnreadableReplicas::attach_empty(&mut response.unknown_tagged_fields);
         }
+        if let Some(majority) = compare_clocks(self, env) {
+            majority.attach(&mut response.unknown_tagged_fields);
+        }
         (records, response)
     }
+}
+
+/// Records the broker's wall clock and the controller's. Returns the majority's time, if the broker can use it.
+fn compare_clocks(request: &BrokerHeartbeatRequest, env: &mut Env<'_, '_>) -> Option<WallClock> {
+    let WallClock(wall) = WallClock::read(&request.unknown_tagged_fields)?;
+    let now = env.ctx.now;
+    env.clocks.record(BrokerId(request.broker_id), Now { wall, ..now });
+    env.clocks.record(env.config.node_id, now);
+    env.clocks.majority(env.image.broker_count(), now.monotonic)
 }
 
 fn current_state(broker: &BrokerRegistration) -> State {

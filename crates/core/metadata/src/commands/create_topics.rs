@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::replication_defaults;
 use ottla_config::{BrokerConfig, RestoreState};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, PartitionIndex};
 use ottla_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
@@ -284,7 +285,8 @@ fn automatic_assignment(
     topic: &CreatableTopic,
 ) -> Result<Vec<Vec<BrokerId>>, CommandError> {
     let factor = match topic.replication_factor {
-        -1 => env.config.default_replication_factor,
+        -1 => (env.config.default_replication_factor)
+            .unwrap_or_else(|| replication_defaults::default_replication_factor(env.image)),
         factor => factor,
     };
     let factor = usize::try_from(factor).ok().filter(|factor| *factor > 0).ok_or_else(|| {

@@ -1,6 +1,7 @@
 //! The controller's internal commands: activation, and the periodic tasks that Kafka registers in
 //! `QuorumController`.
 
+use crate::replication_defaults::MIN_ISR;
 use ottla_protocol::messages as m;
 
 use super::{Env, isr_updates, tokens};
@@ -32,7 +33,9 @@ fn activate(env: &Env<'_, '_>) -> Vec<VersionedRecord> {
         records.push(bootstrap::abort_transaction("the active controller changed"));
     }
     if env.visible.features().next().is_none() {
-        records.extend(bootstrap::initial_records(env.bootstrap, env.config.min_insync_replicas));
+        let is_set = env.config.broker.is_set(MIN_ISR);
+        let min_isr = is_set.then_some(env.config.min_insync_replicas);
+        records.extend(bootstrap::initial_records(env.bootstrap, min_isr));
     }
     records
 }

@@ -29,6 +29,7 @@ mod update_features;
 
 use std::collections::BTreeMap;
 
+use crate::wall_clocks::WallClocks;
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::BrokerId;
@@ -65,6 +66,7 @@ pub(crate) struct Env<'a, 'c> {
     pub(crate) detector: &'a mut Detector,
     pub(crate) disks: &'a mut Disks,
     pub(crate) read_failures: &'a mut ReadFailures,
+    pub(crate) clocks: &'a mut WallClocks,
     pub(crate) recovery: &'a mut Recovery,
     pub(crate) healer: &'a mut Healer,
     pub(crate) ctx: &'a mut CommandContext<'c>,

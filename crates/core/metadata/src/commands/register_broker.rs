@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::replication_defaults;
 use ottla_protocol::ids::{BrokerId, Offset};
 use ottla_protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 use ottla_protocol::{ErrorCode, Uuid};
@@ -79,6 +80,7 @@ impl Run for BrokerRegistrationRequest {
         let record =
             VersionedRecord::new(broker.to_record(version), version.register_broker_record());
         records.push(record);
+        records.extend(replication_defaults::on_registration(env.image, env.config, self));
         env.heartbeats.touch(id, broker.epoch, env.ctx.now.monotonic, Offset::NONE);
         (records, BrokerRegistrationResponse { broker_epoch: broker.epoch, ..Default::default() })
     }

@@ -4,12 +4,11 @@
 //! `config` is the controller's effective configuration.
 
 use ottla_config::topic_limits::{PARTITIONS_MAX, REPLICATION_FACTOR_MIN};
-use ottla_config::{BrokerConfig, REMOTE_LOG_METADATA_TOPIC, keys};
+use ottla_config::{BrokerConfig, keys};
 use ottla_protocol::ErrorCode;
-use ottla_protocol::mirror::STORE_TOPIC;
 
 use crate::command::CommandError;
-use crate::names::is_internal_topic;
+use crate::names::is_system_topic;
 
 /// Checks the replication factor of a new topic. Added partitions have that of their topic, and are not checked.
 pub(super) fn check_replication_factor(
@@ -19,7 +18,7 @@ pub(super) fn check_replication_factor(
 ) -> Result<(), CommandError> {
     let min = config.get(keys::OTTLA_TOPIC_REPLICATION_FACTOR_MIN);
     match min.and_then(|min| usize::try_from(min).ok()) {
-        Some(min) if factor < min && !is_exempt(config, topic) => Err(violation(format!(
+        Some(min) if factor < min && !is_system_topic(config, topic) => Err(violation(format!(
             "replication factor {factor} is below the cluster's limit \
              {REPLICATION_FACTOR_MIN}={min}"
         ))),
@@ -35,20 +34,11 @@ pub(super) fn check_partitions(
 ) -> Result<(), CommandError> {
     let max = config.get(keys::OTTLA_TOPIC_PARTITIONS_MAX);
     match max.and_then(|max| usize::try_from(max).ok()) {
-        Some(max) if count > max && !is_exempt(config, topic) => Err(violation(format!(
+        Some(max) if count > max && !is_system_topic(config, topic) => Err(violation(format!(
             "partition count {count} is above the cluster's limit {PARTITIONS_MAX}={max}"
         ))),
         _ => Ok(()),
     }
-}
-
-/// Whether the cluster keeps its own state in the topic. Other settings decide the size of these topics.
-fn is_exempt(config: &BrokerConfig, topic: &str) -> bool {
-    let in_use = config.get(keys::OTTLA_SCHEMA_REGISTRY_TOPICS_IN_USE).unwrap_or_default();
-    is_internal_topic(topic)
-        || [REMOTE_LOG_METADATA_TOPIC, STORE_TOPIC].contains(&topic)
-        || topic == config.get(keys::OTTLA_SCHEMA_REGISTRY_TOPIC).trim()
-        || in_use.split(',').any(|name| name.trim() == topic)
 }
 
 fn violation(message: String) -> CommandError {

@@ -61,7 +61,8 @@ fn format_writes_the_feature_levels_of_kafka() {
 #[test]
 fn the_first_activation_writes_what_kafka_writes() {
     let theirs = versioned(&data_batches(LOG)[0]);
-    let ours = |min_isr| bootstrap::initial_records(&bootstrap::feature_records(&[]), min_isr);
+    let ours =
+        |min_isr| bootstrap::initial_records(&bootstrap::feature_records(&[]), Some(min_isr));
     assert_eq!(ours(1), theirs);
     let static_min_isr =
         ConfigResource::default_broker().config_record("min.insync.replicas", Some("2"));

@@ -1,7 +1,7 @@
 //! Elections after every in-sync replica may have lost records.
 
 use ottla_fixtures::controller::{Cluster, dir, incarnation, registration};
-use ottla_metadata::LogReport;
+use ottla_metadata::{Lineage, LogReport};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
 use ottla_protocol::messages as m;
 
@@ -90,6 +90,49 @@ fn the_most_complete_replica_is_elected_once_all_have_reported() {
             let partition = cluster.partition();
             assert_eq!(partition.leader.0, want, "{what}");
             assert_eq!(partition.isr, [partition.leader], "{what}");
+        }
+    }
+}
+
+#[test]
+fn an_abandoned_epoch_loses_to_a_log_with_committed_records() {
+    // The epochs with their start offsets, the log end offset, and the high watermark, unless it is not reported.
+    type Log = (&'static [(i32, i64)], i64, Option<i64>);
+    const WITH_X: &[(i32, i64)] = &[(0, 0)];
+    const WITH_Y: &[(i32, i64)] = &[(0, 0), (1, 1)];
+    let rows: [(&str, [Log; 3], i32); 5] = [
+        (
+            "the last leader has X",
+            [(WITH_X, 2, Some(0)), (WITH_Y, 2, Some(1)), (WITH_X, 2, Some(0))],
+            3,
+        ),
+        ("X is committed", [(WITH_X, 2, Some(2)), (WITH_Y, 2, Some(1)), (WITH_X, 1, Some(1))], 1),
+        (
+            "Y extends the last leader",
+            [(WITH_X, 1, Some(1)), (WITH_Y, 2, Some(1)), (WITH_X, 1, Some(1))],
+            2,
+        ),
+        ("Y is committed", [(WITH_X, 2, Some(0)), (WITH_Y, 2, Some(2)), (WITH_X, 2, Some(0))], 2),
+        (
+            "an earlier release has Y",
+            [(WITH_X, 2, Some(2)), (WITH_Y, 2, None), (WITH_X, 2, Some(2))],
+            2,
+        ),
+    ];
+    for (what, logs, want) in rows {
+        for mut cluster in crashed() {
+            restart(&mut cluster, &[1, 2, 3]);
+            for (id, (epochs, end, high_watermark)) in (1..).zip(logs) {
+                let mut request = cluster.heartbeat(id);
+                LogReport::attach(&[log(&cluster, epochs[epochs.len() - 1].0, end)], &mut request);
+                let epochs =
+                    epochs.iter().map(|&(epoch, start)| (LeaderEpoch(epoch), Offset(start)));
+                let lineage = high_watermark
+                    .map(|at| Lineage { high_watermark: Offset(at), epochs: epochs.collect() });
+                Lineage::attach(&lineage, &mut request.unknown_tagged_fields);
+                cluster.run(request);
+            }
+            assert_eq!(cluster.partition().leader.0, want, "{what}");
         }
     }
 }

@@ -122,6 +122,13 @@ impl UnknownTaggedFields {
         self.unknown = None;
     }
 
+    /// Orders the fields by tag, as the wire format requires.
+    pub fn sort(&mut self) {
+        if let Some(fields) = &mut self.unknown {
+            fields.sort_by_key(|field| field.tag);
+        }
+    }
+
     /// Adds a field.
     pub fn push(&mut self, field: UnknownTaggedField) {
         let fields = self.unknown.get_or_insert_default();

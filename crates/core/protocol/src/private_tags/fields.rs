@@ -1,7 +1,7 @@
 //! The private fields that consist of a few plain values. Each holds its values in the declared order, big-endian.
 
 use super::PrivateField;
-use crate::ids::Offset;
+use crate::ids::{LeaderEpoch, Offset};
 
 /// The encoding of a number that has no value.
 const ABSENT: i64 = -1;
@@ -216,6 +216,37 @@ impl PrivateField for OffsetAge {
     }
 }
 
+/// In a partition's entry of ReadShareGroupState: the log's last leader epochs with their start offsets, oldest first.
+///
+/// The empty field in WriteShareGroupState, and in the stored state, says that the state's leader epoch is not older than its
+/// records. An earlier release keeps the epoch in which it has loaded the state.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct EpochStarts(pub Vec<(LeaderEpoch, Offset)>);
+
+impl EpochStarts {
+    /// The most epochs in the field.
+    pub const MAX: usize = 16;
+}
+
+impl PrivateField for EpochStarts {
+    const TAG: u32 = super::EPOCH_STARTS;
+
+    fn encode(&self) -> Vec<u8> {
+        self.0
+            .iter()
+            .flat_map(|(epoch, start)| encode_numbers(&[epoch.0.into(), start.0]))
+            .collect()
+    }
+
+    fn decode(data: &[u8]) -> Option<Self> {
+        let entries = data.chunks(2 * size_of::<i64>()).take(Self::MAX).map(|entry| {
+            let [epoch, start] = first_numbers(entry)?;
+            (start >= 0).then_some((LeaderEpoch(epoch.try_into().ok()?), Offset(start)))
+        });
+        entries.collect::<Option<_>>().map(Self)
+    }
+}
+
 /// In a partition's entry of the DescribeShareGroupOffsets response: the records that wait for a retry, if there are any.
 ///
 /// The empty field in a group's entry asks the broker to respond as a partition leader instead of as the coordinator. The
@@ -371,6 +402,7 @@ mod tests {
             OtherCredentials { tokens: 1, plain_listeners: vec!["A".to_owned(), "B".to_owned()] },
         );
         check("SaslNodes", SaslNodes(vec![1, 2]));
+        check("EpochStarts", EpochStarts(vec![(LeaderEpoch(1), Offset(2))]));
         check("OffsetAge", OffsetAge { age_ms: 1, rate: 2 });
         check(
             "WaitingRecords",

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::truncation::FetchableRange;
 use ottla_config::keys;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset, PartitionIndex};
 use ottla_protocol::messages::FetchResponse;
@@ -224,6 +225,10 @@ impl ReplicaManager {
         let Change { assignment, partition, diverging, data } = change;
         let Assignment { key, leader_epoch, .. } = *assignment;
         if let Some((epoch, end)) = *diverging {
+            let range = FetchableRange { start: Offset(data.log_start_offset), end };
+            if !self.keep_endangered(*assignment, partition, Some(epoch), range) {
+                return Err(partition.cancel_truncation());
+            }
             let before = partition.follower_log().end;
             let truncated = partition.truncate_diverged(epoch, end, leader_epoch);
             return truncated.inspect(|log| self.log_truncation(key, partition, before, log));
@@ -233,6 +238,9 @@ impl ReplicaManager {
         self.log_new_start(partition, replicated.previous_start, &replicated.log);
         if replicated.needs_flush {
             self.runtime.submit(ReplicationJob::Flush(Arc::clone(partition)));
+        }
+        if replicated.needs_checkpoint {
+            self.logs.request_log_start_checkpoint(&partition.directory());
         }
         Ok(replicated.log)
     }

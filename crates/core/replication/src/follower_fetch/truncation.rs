@@ -5,9 +5,10 @@
 
 use std::sync::Arc;
 
+use crate::partition::{FollowerLog, LeaderLog, Partition};
 use ottla_metadata::LeaderRecovery;
 use ottla_protocol::Uuid;
-use ottla_protocol::ids::Offset;
+use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_runtime::{LogSubject, info_if};
 
 use super::assignment::Assignment;
@@ -15,7 +16,6 @@ use super::fetcher::FetcherId;
 use super::list_offsets::{EARLIEST, LATEST, LIST_OFFSETS_VERSION, ListedOffsets, list_offsets};
 use super::position;
 use super::remote_state::Rebuilt;
-use crate::partition::{FollowerLog, Partition};
 use crate::{PartitionKey, ReplicaManager, ReplicationJob};
 
 const TRUNCATIONS: LogSubject = LogSubject::per_ten_seconds("truncations", 50);
@@ -45,8 +45,8 @@ pub(super) enum LogChange {
 /// The lowest and the highest valid fetch offset.
 #[derive(Clone, Copy)]
 pub(super) struct FetchableRange {
-    start: Offset,
-    end: Offset,
+    pub(super) start: Offset,
+    pub(super) end: Offset,
 }
 
 impl Truncation {
@@ -158,7 +158,8 @@ impl ReplicaManager {
         let to_checkpoint = partition.begin_truncation(None, range.end, leader_epoch);
         let is_checkpointed =
             to_checkpoint.is_none_or(|directory| self.logs.checkpoint_directory(&directory));
-        let result = if is_checkpointed {
+        let result = if is_checkpointed && self.keep_endangered(assignment, partition, None, range)
+        {
             partition.truncate_to_range(range.start, range.end, released_end, leader_epoch)
         } else {
             Err(partition.cancel_truncation())
@@ -176,6 +177,32 @@ impl ReplicaManager {
                 self.fetchers.log_failure(partition, fetcher.group.leader, &error, now);
             }
         }
+    }
+
+    /// Has the log manager copy the records that a truncation must not destroy. `range` ends at the leader's end
+    /// offset of the `diverging_epoch`, or of its whole log. Returns false if the truncation must wait.
+    pub(super) fn keep_endangered(
+        &self,
+        assignment: Assignment,
+        partition: &Partition,
+        diverging_epoch: Option<LeaderEpoch>,
+        range: FetchableRange,
+    ) -> bool {
+        let leader = LeaderLog {
+            leader_epoch: assignment.leader_epoch,
+            diverging_epoch,
+            start: range.start,
+            end: range.end,
+            is_recovering: self.has_recovering_leader(assignment.key),
+        };
+        partition.endangered(&leader).is_none_or(|it| self.logs.keep_truncated(partition, it))
+    }
+
+    /// After an unclean election, the leader is `Recovering` until another replica is in sync with it.
+    fn has_recovering_leader(&self, key: PartitionKey) -> bool {
+        let image = self.cache.image();
+        let state = image.partition(key.topic_id, key.index);
+        state.is_some_and(|state| state.leader_recovery == LeaderRecovery::Recovering)
     }
 
     /// Logs the offsets that the leader's log start offset removed from a log that began at `previous_start`.
@@ -208,8 +235,6 @@ impl ReplicaManager {
         if log.end >= end {
             return;
         }
-        let image = self.cache.image();
-        let state = image.partition(key.topic_id, key.index);
         let (first, last) = (log.end, end.0 - 1);
         // A tiered log that diverges below its local log start offset also drops the records before that point.
         let range = if log.end == log.start && partition.is_tiered() {
@@ -217,8 +242,7 @@ impl ReplicaManager {
         } else {
             format!("offsets {first} to {last}")
         };
-        // After an unclean election, the leader is `Recovering` until another replica is in sync with it.
-        if state.is_some_and(|state| state.leader_recovery == LeaderRecovery::Recovering) {
+        if self.has_recovering_leader(key) {
             tracing::error!(
                 partition = %partition.name,
                 "{range} are lost: the leader does not have them after an unclean leader election"

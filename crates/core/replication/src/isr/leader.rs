@@ -19,10 +19,20 @@ pub struct LeaderState {
     pub me: BrokerId,
     /// All assigned replicas.
     pub replicas: Vec<BrokerId>,
+    /// The number of replicas that a reassignment is adding, and that are in neither the ISR nor the ELR.
+    pub newcomers: usize,
     /// The committed in-sync replicas.
     pub isr: BTreeSet<BrokerId>,
     /// The partition epoch, bumped by every partition change. An ISR proposal names the epoch it is based on.
     pub partition_epoch: i32,
+}
+
+impl LeaderState {
+    /// Returns the highest min ISR that applies. Kafka also counts the newcomers, and so rejects writes while it moves a
+    /// single replica.
+    pub(crate) fn min_isr_max(&self) -> usize {
+        self.replicas.len().saturating_sub(self.newcomers).max(1)
+    }
 }
 
 /// The position that a follower reports in a fetch.
@@ -212,7 +222,7 @@ impl Leader {
     pub(crate) fn stalled(&mut self, id: BrokerId, min_isr: usize) {
         let isr = &self.state.isr;
         let others = isr.iter().filter(|other| **other != id && !self.is_stalled(**other)).count();
-        let is_needed = isr.contains(&id) && others < min_isr.min(self.state.replicas.len());
+        let is_needed = isr.contains(&id) && others < min_isr.min(self.state.min_isr_max());
         if let Some(progress) = self.followers.get_mut(&id) {
             progress.is_stalled = !is_needed;
             progress.may_join = false;
@@ -254,10 +264,10 @@ impl Leader {
         close.max_by_key(|(_, f)| (f.log_end, f.member_caught_up())).map(|(id, _)| *id)
     }
 
-    /// Whether the ISR has at least `min_isr` members, or all replicas if there are fewer.
+    /// Whether the ISR has at least `min_isr` members, or all established replicas if there are fewer.
     #[must_use]
     pub(crate) fn has_quorum(&self, min_isr: usize) -> bool {
-        self.state.isr.len() >= min_isr.min(self.state.replicas.len())
+        self.state.isr.len() >= min_isr.min(self.state.min_isr_max())
     }
 
     /// Computes the new high watermark: the smallest log end offset among the leader, the maximal ISR and the

@@ -199,9 +199,8 @@ impl Partition {
         // Sync a rolled segment in the background, to bound the recovery time.
         let wanted = state.awaits_sync() || rolled || state.log.needs_flush(now);
         let flush = wanted && state.begin_flush();
-        if !flush && !state.synced_acks && state.unsynced_since.is_none() {
-            state.unsynced_since = Some(now.monotonic);
-            self.directory.load().add_unsynced((self.name.topic_id, self.name.index));
+        if !flush {
+            self.queue_background_flush(state, now.monotonic);
         }
         flush
     }
@@ -222,7 +221,7 @@ impl Partition {
         }
         let may_acknowledge = !self.has_deferred_changes();
         let committed = may_acknowledge && state.high_watermark > appended.last_offset;
-        let taken = committed || (may_acknowledge && !state.synced_acks);
+        let taken = committed || (may_acknowledge && !state.waits_for_sync());
         AppendOutcome { appended, epoch: state.leader_epoch, committed, taken, flush: false }
     }
 }

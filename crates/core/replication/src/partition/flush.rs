@@ -1,7 +1,11 @@
 //! The flush state of a partition. A log is flushed before acknowledgements, in the background and at
 //! shutdown. Flushes are suspended while the log moves to another directory.
+//!
+//! A committed record is on two machines or on a disk: see [`State::waits_for_sync`].
 
-use ottla_protocol::ids::{Now, Offset};
+use std::sync::atomic::Ordering;
+
+use ottla_protocol::ids::{Monotonic, Now, Offset};
 use ottla_runtime::wait::{Wakes, lock_and_wake};
 use ottla_storage::{FlushWork, Flushed, SharedFlush, StorageError};
 
@@ -41,6 +45,45 @@ impl Partition {
         state.log.flush_work()
     }
 
+    /// Returns the work that syncs only the records, if acknowledgements wait for them. Use it after a flush has
+    /// failed for lack of disk space: retention and DeleteRecords free space only below the high watermark.
+    pub fn record_sync_work(&self) -> Option<FlushWork> {
+        let mut state = self.state.lock();
+        if state.flush != Flush::Running || !state.awaits_sync() {
+            return None;
+        }
+        state.log.record_sync_work().ok()
+    }
+
+    /// Completes a [`Partition::record_sync_work`]. The flush that it stood in for remains to be run.
+    pub fn records_synced(&self, done: Flushed) {
+        lock_and_wake(&self.state, |state, wakes| {
+            if state.flush == Flush::Running && state.removed.is_none() {
+                state.log.records_synced(done);
+                self.advance_high_watermark(state, wakes);
+                state.commit_waiters.take_into(wakes);
+            }
+        });
+    }
+
+    /// Keeps the leader's next batch uncommitted until this replica has synced it. The caller must keep other
+    /// batches out until it has appended that one.
+    pub fn sync_next_append(&self) {
+        let mut state = self.state.lock();
+        if state.is_leader {
+            self.syncs_transactions.store(true, Ordering::Relaxed);
+            state.must_sync_to = state.log.log_end_offset().plus(1);
+        }
+    }
+
+    /// Starts a flush if the high watermark waits for one, as it may after a change of the ISR or the settings.
+    /// If true, the caller must submit the job.
+    #[must_use]
+    pub fn begin_awaited_flush(&self) -> bool {
+        let mut state = self.state.lock();
+        !state.is_follower() && state.awaits_sync() && state.begin_flush()
+    }
+
     /// Starts a flush that runs together with those of other logs. Returns `None` if a flush is running,
     /// flushes are blocked or the replica was removed. End the flush with [`Partition::flushed`],
     /// [`Partition::flush_failed`] or [`Partition::end_flush`].
@@ -55,10 +98,11 @@ impl Partition {
     /// Whether a full or hung disk keeps this replica from acknowledging records. Takes no lock.
     pub fn is_stalled(&self) -> bool {
         let directory = self.directory.load();
-        match self.config.load().flush_messages {
-            1 => directory.is_stalled_for_syncs(),
-            _ => directory.is_stalled(),
+        if self.config.load().flush_messages == 1 || self.syncs_transactions.load(Ordering::Relaxed)
+        {
+            return directory.is_stalled_for_syncs();
         }
+        directory.is_stalled()
     }
 
     /// Whether every record that this replica has acknowledged is synced, and later ones will be.
@@ -105,6 +149,15 @@ impl Partition {
         remains
     }
 
+    /// Queues the log for the background flusher, unless it is synced or queued, or a flush follows anyway.
+    pub(super) fn queue_background_flush(&self, state: &mut State, now: Monotonic) {
+        let is_synced = state.log.flushed_offset() >= state.log.log_end_offset();
+        if !is_synced && state.unsynced_since.is_none() && !state.awaits_sync() {
+            state.unsynced_since = Some(now);
+            self.directory.load().add_unsynced((self.name.topic_id, self.name.index));
+        }
+    }
+
     /// Records the recovery point that the checkpoint file durably holds.
     pub fn checkpointed(&self, recovery_point: Offset) {
         self.state.lock().log.checkpointed(recovery_point);
@@ -130,13 +183,15 @@ impl Partition {
             if was_obsolete {
                 return state.begin_flush();
             }
+            let waited_for_sync = state.waits_for_sync();
             state.log.flushed(flushed, now);
             self.forget_complete_first_copy(&mut state);
             self.advance_high_watermark(&mut state, &mut wakes);
-            if state.synced_acks && state.commit_needs_others() {
+            if waited_for_sync && state.commit_needs_others() {
                 // Wake even if the high watermark did not move: `acks=1` waits only for the local sync.
                 state.commit_waiters.take_into(&mut wakes);
             }
+            self.queue_background_flush(&mut state, now.monotonic);
             state.needs_another_flush() && state.begin_flush()
         };
         self.directory.load().changed.recovery_point();
@@ -175,6 +230,8 @@ impl Partition {
     pub fn release_flushes(&self) -> bool {
         let mut state = self.state.lock();
         state.are_flushes_suspended = false;
+        let now = state.latest_time;
+        self.queue_background_flush(&mut state, now);
         state.needs_another_flush() && state.begin_flush()
     }
 
@@ -197,9 +254,22 @@ impl Partition {
 }
 
 impl State {
+    /// Whether acknowledgements and the high watermark wait for fsync.
+    pub(super) fn waits_for_sync(&self) -> bool {
+        let has_the_only_copy = self.replicas.in_sync <= 1 && !self.is_follower();
+        self.synced_acks
+            || (has_the_only_copy && !self.log.settings().topic.is_sync_disabled)
+            || self.log.synced_end() < self.must_sync_to
+    }
+
+    /// Returns the end of the records that this replica holds safely enough to acknowledge them.
+    pub(super) fn acknowledgeable_end(&self) -> Offset {
+        if self.waits_for_sync() { self.log.synced_end() } else { self.log.log_end_offset() }
+    }
+
     /// Whether acknowledgements wait for fsync and the log has unsynced records.
     pub(super) fn awaits_sync(&self) -> bool {
-        self.synced_acks && self.log.flushed_offset() < self.log.log_end_offset()
+        self.acknowledgeable_end() < self.log.log_end_offset()
     }
 
     /// Whether acknowledgements wait for a flush, or a segment has rolled while none could start. The cleaner

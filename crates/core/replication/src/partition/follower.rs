@@ -28,6 +28,8 @@ pub(crate) struct Replicated {
     pub(crate) previous_start: Offset,
     /// Whether the caller must submit a flush job.
     pub(crate) needs_flush: bool,
+    /// Whether the leader's log start offset awaits a checkpoint here.
+    pub(crate) needs_checkpoint: bool,
 }
 
 /// The leader's offsets from a fetch response.
@@ -71,7 +73,7 @@ impl Partition {
         if state.awaits_sync() {
             return Err(FetchPrerequisite::Flush);
         }
-        Ok(state.log.log_start_offset())
+        Ok(self.confirmed_log_start(&state))
     }
 
     pub(crate) fn follower_log(&self) -> FollowerLog {
@@ -109,6 +111,7 @@ impl Partition {
             if headers.any(|header| header.partition_leader_epoch > leader.leader_epoch) {
                 return Err(PartitionError::NotLeader);
             }
+            state.is_recovery_candidate = false;
             let previous_start = state.log.log_start_offset();
             if leader.log_start > previous_start {
                 state.log.set_low_on_space(self.directory.load().is_low_on_space());
@@ -132,7 +135,9 @@ impl Partition {
             }
             state.leader_high_watermark = leader.high_watermark.min(state.log.log_end_offset());
             self.adopt_high_watermark(state, wakes);
-            Ok(Replicated { log: state.follower_log(), previous_start, needs_flush: needs_flush? })
+            let log = state.follower_log();
+            let needs_checkpoint = state.checkpointed_start < log.start.min(leader.log_start);
+            Ok(Replicated { log, previous_start, needs_flush: needs_flush?, needs_checkpoint })
         })
     }
 
@@ -169,6 +174,7 @@ impl Partition {
             let is_lowered = epochs.is_some_and(|epochs| is_remote(&state.log, start, &epochs))
                 && state.log.lower_log_start_offset(start, earlier);
             if is_lowered {
+                state.checkpointed_start = state.checkpointed_start.min(start);
                 self.log_start_changed(state);
                 state.take_waiters(wakes);
             }
@@ -209,14 +215,14 @@ impl Partition {
         (checkpointed_max > end).then_some(directory)
     }
 
-    /// Abandons a truncation whose checkpoints could not be written. Returns the error to report.
+    /// Abandons a truncation whose checkpoints or copy could not be written. Returns the error to report.
     pub(crate) fn cancel_truncation(&self) -> PartitionError {
         if let Err(offline) = self.check_online() {
             return offline;
         }
         self.state.lock().truncating_to = None;
         self.directory.load().changed.everything();
-        let cause = "failed to write the checkpoints that must precede a truncation; retrying";
+        let cause = "failed to write the files that must precede a truncation; retrying";
         PartitionError::DiskFull(cause.to_owned())
     }
 
@@ -315,6 +321,7 @@ impl Partition {
             let log = state.follower_log();
             state.high_watermark = state.high_watermark.min(log.end).max(log.start);
             state.leader_high_watermark = Offset::ZERO;
+            state.checkpointed_start = state.checkpointed_start.min(log.start);
             state.has_unverifiable_tail &= result.is_err();
             if state.restarts_copy && result.is_ok() && log.end == Offset::ZERO {
                 state.restarts_copy = false;
@@ -356,7 +363,7 @@ impl State {
     }
 
     /// Returns the end of the records that this log may share with the leader, whose `epoch` ends at `end`.
-    fn divergence(&self, epoch: LeaderEpoch, end: Offset) -> Offset {
+    pub(super) fn divergence(&self, epoch: LeaderEpoch, end: Offset) -> Offset {
         let (local_epoch, local_end) = self.log.end_offset_for_epoch(epoch);
         let end = end.min(self.log.log_end_offset());
         if local_epoch == LeaderEpoch::NONE { end } else { end.min(local_end) }
@@ -395,7 +402,7 @@ impl State {
         }
     }
 
-    fn check_following(&self, leader_epoch: LeaderEpoch) -> Result<(), PartitionError> {
+    pub(super) fn check_following(&self, leader_epoch: LeaderEpoch) -> Result<(), PartitionError> {
         let follows =
             !self.is_leader && self.removed.is_none() && self.leader_epoch == leader_epoch;
         if follows && self.epoch_ahead().is_none() {

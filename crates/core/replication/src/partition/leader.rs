@@ -172,7 +172,7 @@ impl Partition {
         self.check_online()?;
         let state = self.state.lock();
         state.check_leader(None)?;
-        let start = state.log.log_start_offset();
+        let start = self.confirmed_log_start(&state);
         Ok(state.leader.as_ref().map_or(start, |leader| leader.low_watermark(start, is_live)))
     }
 

@@ -78,7 +78,7 @@ impl LockedPartition<'_> {
         if self.partition.has_deferred_changes() {
             return Ok(false);
         }
-        Ok(!state.synced_acks || state.log.flushed_offset() >= end || state.high_watermark >= end)
+        Ok(state.acknowledgeable_end() >= end || state.high_watermark >= end)
     }
 
     /// Like [`Partition::end_of_epoch`], but also works on a follower unless `leader_only` is set.

@@ -87,7 +87,7 @@ impl Partition {
                 state.batch_waiters.take_into(wakes);
                 flush = self.after_append(state, rolled, now);
             } else {
-                // The acknowledgement also waits for records from before `flush.messages` became 1.
+                // The acknowledgement also waits for records that were appended without a sync.
                 flush = state.awaits_sync() && state.begin_flush();
             }
             written.map_err(|error| self.append_failed(error))?;

@@ -12,8 +12,10 @@ mod directory;
 mod error;
 mod flush;
 mod follower;
+mod last_copy;
 mod leader;
 mod locked;
+mod log_start;
 mod mirror;
 mod pause;
 mod read;
@@ -26,6 +28,8 @@ pub use directory::{Directory, NodeDirs, PartitionId, Purpose, is_directory_id};
 pub use error::{PartitionError, RemovalReason};
 pub use flush::Unsynced;
 pub(crate) use follower::{FetchPrerequisite, FollowerLog, LeaderOffsets};
+pub use last_copy::Endangered;
+pub(crate) use last_copy::LeaderLog;
 pub use locked::LockedPartition;
 pub use mirror::MirrorAppendError;
 pub use pause::{PAUSE_PATIENCE, RETRY_DELAY_MAX};
@@ -144,6 +148,8 @@ pub struct Partition {
     offsets_during_append: parking_lot::Mutex<Option<Offsets>>,
     /// Whether the log had lost all its records when it was opened.
     pub(crate) was_emptied: AtomicBool,
+    /// Whether this replica has had to sync a transaction's records, which a hung fsync would keep it from doing.
+    syncs_transactions: AtomicBool,
     /// Whether the log's leader epoch was above the metadata's at the last change of role or epoch.
     is_ahead_of_metadata: AtomicBool,
     /// The [`Monotonic`] time from which [`Partition::mirror_idle`] counts; `NEVER` unless this broker leads.
@@ -170,16 +176,22 @@ struct State {
     min_isr: usize,
     /// Set once the replica is removed from this broker; its files are about to be renamed.
     removed: Option<RemovalReason>,
-    /// Acknowledgements and the high watermark wait for fsync (`flush.messages=1`).
+    /// Whether the topic has `flush.messages=1`. [`State::waits_for_sync`] has the other reasons to sync.
     synced_acks: bool,
     /// Records below this offset may have been acknowledged without an fsync.
     synced_acks_from: Offset,
+    /// See [`Partition::sync_next_append`].
+    must_sync_to: Offset,
     high_watermark: Offset,
     /// The high watermark in the latest fetch response, at most the log end offset. A truncation or a new leader epoch
     /// resets it.
     leader_high_watermark: Offset,
     /// The log start offset in the latest fetch response, with the leader epoch of that fetch.
     leader_log_start: Option<(LeaderEpoch, Offset)>,
+    /// See [`log_start`].
+    checkpointed_start: Offset,
+    /// Whether this replica is in the ISR.
+    is_in_sync: bool,
     /// The log end offset after a pending truncation. It limits the offsets that checkpoints record.
     truncating_to: Option<Offset>,
     /// Whether the log had uncommitted records but no leader epochs when its leader changed. No fetch can then
@@ -189,6 +201,8 @@ struct State {
     is_being_added: bool,
     /// Whether the log must be emptied before the next fetch; see [`compaction`].
     restarts_copy: bool,
+    /// See [`Partition::mark_recovery_candidate`].
+    is_recovery_candidate: bool,
     /// See [`Partition::hold_first_append`].
     holds_first_append: bool,
     flush: Flush,
@@ -215,6 +229,8 @@ impl Partition {
         let min_isr = min_isr(&config);
         let high_watermark = log.log_end_offset();
         let state = State {
+            checkpointed_start: log.log_start_offset(),
+            is_in_sync: true,
             log,
             unsynced_since: None,
             leader_epoch: LeaderEpoch::NONE,
@@ -228,6 +244,7 @@ impl Partition {
             removed: None,
             synced_acks,
             synced_acks_from: high_watermark,
+            must_sync_to: Offset::ZERO,
             high_watermark,
             leader_high_watermark: Offset::ZERO,
             leader_log_start: None,
@@ -235,6 +252,7 @@ impl Partition {
             has_unverifiable_tail: false,
             is_being_added: false,
             restarts_copy: false,
+            is_recovery_candidate: false,
             holds_first_append: false,
             flush: Flush::Idle,
             are_flushes_suspended: false,
@@ -256,6 +274,7 @@ impl Partition {
             has_deferred_changes: AtomicBool::new(false),
             offsets_during_append: parking_lot::Mutex::new(None),
             was_emptied: AtomicBool::new(false),
+            syncs_transactions: AtomicBool::new(false),
             is_ahead_of_metadata: AtomicBool::new(false),
             mirror_idle_since: AtomicU64::new(Monotonic::NEVER.0),
             took_over_at: AtomicU64::new(Monotonic::NEVER.0),
@@ -349,15 +368,15 @@ impl Partition {
         self.state.lock().leader_epoch
     }
 
-    /// Applies a new configuration. Once `flush.messages` is 1, acknowledgements and further advances of the
-    /// high watermark wait for fsync. This call does not start a flush.
+    /// Applies a new configuration. Acknowledgements may then wait for fsync, so call
+    /// [`Partition::begin_awaited_flush`] afterwards.
     pub fn set_settings(&self, log: LogSettings, config: Arc<TopicSettings>) {
         let mut wakes = Wakes::default();
         {
             let mut state = self.state.lock();
-            let had_synced_acks = state.synced_acks;
+            let waited_for_sync = state.waits_for_sync();
             let had_min_isr = state.has_min_isr();
-            if !had_synced_acks {
+            if !state.synced_acks {
                 state.synced_acks_from = state.log.log_end_offset();
             }
             state.synced_acks = log.topic.flush_messages == 1;
@@ -370,7 +389,8 @@ impl Partition {
                 self.log_start_changed(&state);
             }
             state.min_isr = min_isr(&config);
-            if (had_synced_acks && !state.synced_acks) || (had_min_isr && !state.has_min_isr()) {
+            if (waited_for_sync && !state.waits_for_sync()) || (had_min_isr && !state.has_min_isr())
+            {
                 // `acks=1` no longer waits for an fsync, or a transaction marker can no longer commit.
                 state.commit_waiters.take_into(&mut wakes);
             }
@@ -542,14 +562,12 @@ impl Partition {
     }
 
     /// Advances a leader's high watermark, at most to its log end offset or, if acknowledgements wait for
-    /// fsync, to its recovery point. Does nothing on a follower, which gets the value from the leader.
+    /// fsync, to its synced records. Does nothing on a follower, which gets the value from the leader.
     fn advance_high_watermark(&self, state: &mut State, wakes: &mut Wakes) {
-        let is_follower = !state.is_leader && state.replicas.assigned > 1;
-        if is_follower || self.has_deferred_changes() {
+        if state.is_follower() || self.has_deferred_changes() {
             return;
         }
-        let end = state.log.log_end_offset();
-        let local_end = if state.synced_acks { state.log.flushed_offset().min(end) } else { end };
+        let local_end = state.acknowledgeable_end();
         let committed = match &state.leader {
             Some(leader) => {
                 let check = ProgressCheck {
@@ -700,6 +718,11 @@ impl State {
     /// Whether a commit needs more than a local sync: there are followers, or the ISR is below min ISR.
     fn commit_needs_others(&self) -> bool {
         self.leader.is_some() || !self.has_min_isr()
+    }
+
+    /// Whether another replica leads the partition, or may.
+    fn is_follower(&self) -> bool {
+        !self.is_leader && self.replicas.assigned > 1
     }
 
     fn has_min_isr(&self) -> bool {

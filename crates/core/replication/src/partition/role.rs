@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ottla_config::keys;
 use ottla_metadata::PartitionImage;
-use ottla_protocol::ids::{Now, Offset};
+use ottla_protocol::ids::{BrokerId, Now, Offset};
 use ottla_runtime::MetadataCache;
 use ottla_runtime::wait::lock_and_wake;
 
@@ -19,43 +19,55 @@ use crate::{Leader, LeaderState};
 pub(super) struct Replicas {
     pub(super) assigned: usize,
     pub(super) in_sync: usize,
+    /// See [`LeaderState::min_isr_max`].
+    min_isr_max: usize,
 }
 
 impl Replicas {
     /// A single replica, which is in sync.
-    pub(super) const SINGLE: Self = Self { assigned: 1, in_sync: 1 };
+    pub(super) const SINGLE: Self = Self { assigned: 1, in_sync: 1, min_isr_max: 1 };
 
-    /// Whether the ISR has at least `min_isr` members, or all replicas if there are fewer.
+    /// Whether the ISR has at least `min_isr` members, or all established replicas if there are fewer.
     pub(super) fn has_min_isr(self, min_isr: usize) -> bool {
-        self.in_sync >= min_isr.min(self.assigned)
+        self.in_sync >= min_isr.min(self.min_isr_max)
+    }
+}
+
+fn leader_state(partition: &PartitionImage, me: BrokerId) -> LeaderState {
+    let is_newcomer = |id: &&_| !partition.isr.contains(*id) && !partition.elr.contains(*id);
+    LeaderState {
+        me,
+        replicas: partition.replicas.to_vec(),
+        newcomers: partition.adding.iter().filter(is_newcomer).count(),
+        isr: partition.isr.iter().copied().collect(),
+        partition_epoch: partition.partition_epoch,
     }
 }
 
 impl Partition {
     /// Applies the partition's leader, ISR and replicas. A leader or epoch change wakes the waiting requests.
+    /// Call [`Partition::begin_awaited_flush`] afterwards.
     pub fn apply_metadata(&self, partition: &PartitionImage, cache: &MetadataCache, now: Now) {
         let me = cache.node_id();
         let lag_ms = cache.config().get(keys::REPLICA_LAG_TIME_MAX_MS);
         let leader_epoch = partition.leader_epoch;
         let is_leader = partition.leader == me;
-        let replicas = LeaderState {
-            me,
-            replicas: partition.replicas.to_vec(),
-            isr: partition.isr.iter().copied().collect(),
-            partition_epoch: partition.partition_epoch,
-        };
+        let replicas = leader_state(partition, me);
         lock_and_wake(&self.state, |state, wakes| {
             state.latest_time = state.latest_time.max(now.monotonic);
             state.lag_max = Duration::from_millis(u64::try_from(lag_ms).unwrap_or(0));
             let (assigned, in_sync) = (replicas.replicas.len(), replicas.isr.len());
             let had_min_isr = state.has_min_isr();
+            let waited_for_sync = state.waits_for_sync();
             // The election may complete a reassignment that removes the former leader.
             let is_or_was_replicated = assigned > 1 || state.replicas.assigned > 1;
-            state.replicas = Replicas { assigned, in_sync };
-            if had_min_isr && !state.has_min_isr() {
-                // A transaction marker fails now, instead of waiting for a commit.
+            state.replicas = Replicas { assigned, in_sync, min_isr_max: replicas.min_isr_max() };
+            if (had_min_isr && !state.has_min_isr()) || (waited_for_sync && !state.waits_for_sync())
+            {
+                // A transaction marker fails now instead of waiting for a commit, or `acks=1` needs no fsync.
                 state.commit_waiters.take_into(wakes);
             }
+            state.is_in_sync = partition.isr.contains(&me);
             state.is_being_added = partition.adding.contains(&me);
             self.forget_complete_first_copy(state);
             let changed = state.is_leader != is_leader || state.leader_epoch != leader_epoch;
@@ -69,6 +81,11 @@ impl Partition {
                 }
                 if state.is_leader != is_leader {
                     self.set_mirror_idle_since(is_leader.then_some(now.monotonic));
+                }
+                if is_leader {
+                    state.is_recovery_candidate = false;
+                } else {
+                    state.must_sync_to = Offset::ZERO;
                 }
                 state.is_leader = is_leader;
                 state.leader_epoch = leader_epoch;

@@ -5,7 +5,8 @@
 
 use std::sync::atomic::Ordering;
 
-use ottla_protocol::ids::Monotonic;
+use ottla_protocol::ids::{LeaderEpoch, Monotonic};
+use ottla_protocol::private_tags::EpochStarts;
 use ottla_protocol::records::BatchHeader;
 
 use super::Partition;
@@ -15,6 +16,25 @@ use super::Partition;
 const TAKEOVER_MS_MAX: i64 = 360_000;
 
 impl Partition {
+    /// Returns the current leader epoch if this broker has led since `epoch`. Does not wait for a paused disk.
+    #[must_use]
+    pub fn leader_epoch_if_led_since(&self, epoch: LeaderEpoch) -> Option<LeaderEpoch> {
+        let state = self.state.try_lock()?;
+        (state.is_leader && state.first_led_epoch <= epoch).then_some(state.leader_epoch)
+    }
+
+    /// On the leader, returns the last leader epochs. The log may have lost its end at the start of each.
+    #[must_use]
+    pub fn epoch_starts(&self) -> EpochStarts {
+        let state = self.state.lock();
+        let epochs = state.log.epochs().iter();
+        let mut starts: Vec<_> = epochs.map(|entry| (entry.epoch, entry.start_offset)).collect();
+        if state.log.latest_epoch() < Some(state.leader_epoch) {
+            starts.push((state.leader_epoch, state.log.log_end_offset()));
+        }
+        EpochStarts(starts.split_off(starts.len().saturating_sub(EpochStarts::MAX)))
+    }
+
     /// Records that this broker leads from `now` on, and that another broker may have led before.
     pub(super) fn begin_takeover(&self, now: Monotonic) {
         self.took_over_at.store(now.0, Ordering::Relaxed);

@@ -51,14 +51,22 @@ impl LocalLogs for FakeLogs {
         panic!("{} was flushed while a response was applied", partition.name);
     }
 
-    fn checkpoint_recovery_points(&self) {
+    fn keep_truncated(&self, _: &Partition, _: ottla_replication::partition::Endangered) -> bool {
+        true
+    }
+
+    fn request_log_start_checkpoint(&self, _: &Directory) {
+        for partition in self.partitions.all() {
+            partition
+                .uncheckpointed_log_start()
+                .inspect(|it| partition.log_start_checkpointed(*it));
+        }
+    }
+
+    fn checkpoint_directory(&self, _: &Directory) -> bool {
         self.checkpoints.fetch_add(1, Ordering::Relaxed);
         let partition = self.partitions.get(TOPIC_ID, 0).unwrap();
         *self.checkpointed.lock() = Some((partition.recovery_point(), partition.log_end_offset()));
-    }
-
-    fn checkpoint_directory(&self, _directory: &Directory) -> bool {
-        self.checkpoint_recovery_points();
         !self.is_full.load(Ordering::Relaxed)
     }
 }
@@ -542,7 +550,8 @@ fn an_idle_follower_reports_the_log_start_offset_after_its_own_retention() {
     follower.respond(0, vec![follower.record(0, 10)]);
     let partition = follower.partition(0);
     let retain_from = |start| {
-        partition.update_log(|log, _| Ok(log.increase_log_start_offset(Offset(start)))).unwrap()
+        partition.update_log(|log, _| Ok(log.increase_log_start_offset(Offset(start)))).unwrap();
+        partition.log_start_checkpointed(Offset(start));
     };
     retain_from(1);
     follower.respond(0, Vec::new());

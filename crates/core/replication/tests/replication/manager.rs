@@ -31,7 +31,15 @@ impl LocalLogs for FakeLogs {
 
     fn flush(&self, _partition: &Arc<Partition>) {}
 
-    fn checkpoint_recovery_points(&self) {}
+    fn keep_truncated(&self, _: &Partition, _: ottla_replication::partition::Endangered) -> bool {
+        true
+    }
+
+    fn request_log_start_checkpoint(&self, _: &Directory) {}
+
+    fn checkpoint_directory(&self, _: &Directory) -> bool {
+        true
+    }
 }
 
 /// A replica manager with one partition, which the local broker leads in epoch 0.
@@ -203,7 +211,14 @@ fn a_snapshot_of_the_replicas_is_sorted_by_topic_id_and_index() {
     let of_topic = |id| [0, 2].map(|index| (Uuid([id; 16]), PartitionIndex(index)));
     let ids: Vec<_> = (1..9).flat_map(of_topic).collect();
     for &(topic_id, index) in ids.iter().rev() {
-        let options = OpenLog { recovery_point: zero, log_start_offset: zero, clean: false, now };
+        let options = OpenLog {
+            has_own_rolls: false,
+            suspends_expiry: false,
+            recovery_point: zero,
+            log_start_offset: zero,
+            clean: false,
+            now,
+        };
         let name = PartitionName { topic: "orders".into(), topic_id, index };
         let (disk, directory) = (Arc::new(MemDisk::with_dirs(&["/data"])), partition.directory());
         let path = directory.path.join(name.to_string());

@@ -75,6 +75,8 @@ pub(crate) struct Output {
     index: OutputFile,
     time_index: OutputFile,
     txn_index: Option<OutputFile>,
+    /// The lowest offset that the next batch may have.
+    next_offset: Offset,
     since_index: u32,
     largest: Option<TimeEntry>,
     indexed: Timestamp,
@@ -121,6 +123,7 @@ impl Output {
             index: part(ext::INDEX)?,
             time_index: part(ext::TIME_INDEX)?,
             txn_index: txn_index.then(|| part(ext::TXN_INDEX)).transpose()?,
+            next_offset: Offset::ZERO,
             since_index: 0,
             largest: None,
             indexed: Timestamp::NONE,
@@ -163,6 +166,18 @@ impl Output {
                 what: format!("a compacted segment would exceed {SEGMENT_BYTES_MAX} bytes"),
             });
         }
+        // Recovery accepts overlapping segments in a compacted log. Merging them would create a corrupt one.
+        if entry.base_offset < self.next_offset {
+            return Err(StorageError::Corrupt {
+                path: self.log.path.clone(),
+                what: format!(
+                    "the batch at offset {} overlaps the previous one, which ends at {}",
+                    entry.base_offset,
+                    self.next_offset.plus(-1)
+                ),
+            });
+        }
+        self.next_offset = entry.next_offset();
         let newest = self.largest.map_or(Timestamp::NONE, |largest| largest.timestamp);
         if entry.max_timestamp > newest {
             self.largest =

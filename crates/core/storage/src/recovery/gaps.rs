@@ -7,11 +7,13 @@
 //!
 //! 1. If the first segment's indexes contain an offset in the gap, records were lost.
 //! 2. The same holds if no record follows the gap, because compaction keeps the last batch.
-//! 3. Otherwise, records count as lost only if nothing shows that the log was ever compacted.
+//! 3. Every gap is a loss if the checkpoint shows that this release rolled the segment.
+//! 4. Otherwise, records count as lost only if nothing shows that the log was ever compacted.
 //!
 //! A mirror topic looks compacted under any policy, but only Ottla has written it. There, every gap is a loss
 //! unless the next batch exceeds the first segment's offset range. That segment was synced before such a roll.
 
+use crate::config::OpenLog;
 use ottla_protocol::ids::Offset;
 
 use crate::error::{Context, StorageError};
@@ -26,12 +28,19 @@ pub(super) struct Gaps {
     /// The index of the first segment that recovery scans.
     first: usize,
     recovery_point: Offset,
+    /// See [`OpenLog::has_own_rolls`].
+    has_own_rolls: bool,
     was_compacted: bool,
 }
 
 impl Gaps {
-    pub(super) fn new(log: &Log, first: usize, recovery_point: Offset) -> Self {
-        Self { first, recovery_point, was_compacted: log.settings.topic.cleanup_policy.compact }
+    pub(super) fn new(log: &Log, first: usize, options: &OpenLog) -> Self {
+        Self {
+            first,
+            recovery_point: options.recovery_point,
+            has_own_rolls: options.has_own_rolls,
+            was_compacted: log.settings.topic.cleanup_policy.compact,
+        }
     }
 
     /// Returns a reason to truncate if the next segment overlaps the just-recovered segment `at`,
@@ -66,7 +75,16 @@ impl Gaps {
             let is_gap_indexed = gap.contains(&last_indexed);
             let is_last_batch_missing =
                 log.segments.iter().skip(at + 1).all(|later| later.size == 0);
-            may_be_loss && (is_gap_indexed || is_last_batch_missing || !self.was_compacted(log)?)
+            // A segment is also rolled, and synced, before a batch that its range cannot hold.
+            let is_own_roll = may_be_loss
+                && self.has_own_rolls
+                && gap.end > log.log_start
+                && !starts_out_of_range(log, next, segment.base)?;
+            may_be_loss
+                && (is_own_roll
+                    || is_gap_indexed
+                    || is_last_batch_missing
+                    || !self.was_compacted(log)?)
         };
         if !is_loss {
             return Ok(None);

@@ -98,6 +98,8 @@ fn run(operations: &[Operation]) {
                 let point = log.flushed_offset();
                 drop(log);
                 let options = ottla_storage::OpenLog {
+                    has_own_rolls: false,
+                    suspends_expiry: false,
                     recovery_point: if stop { point } else { Offset(0) },
                     clean: stop,
                     ..unclean(point)

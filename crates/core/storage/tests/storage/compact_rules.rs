@@ -10,7 +10,7 @@ use ottla_protocol::records::{BatchHeader, BatchOptions, Compression, ControlTyp
 use ottla_storage::{CleanProgress, CleanRules, Cleaning, Disk, Installing, Log, inspect};
 use ottla_testkit::{MemDisk, OpKind, WithTopic, batch_rules};
 
-const ALWAYS: CleanRules = CleanRules {
+pub(crate) const ALWAYS: CleanRules = CleanRules {
     min_dirty_ratio: 0.0,
     min_lag_ms: 0,
     max_lag_ms: i64::MAX,

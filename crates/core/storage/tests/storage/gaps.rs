@@ -1,7 +1,8 @@
 //! Gaps in a log's offsets, and unused space in its files.
 
-use ottla_protocol::ids::Offset;
-use ottla_storage::{Disk, LogSettings};
+use ottla_protocol::ids::{Offset, Timestamp};
+use ottla_protocol::records::{BatchBuilder, BatchOptions};
+use ottla_storage::{Disk, LogSettings, OpenLog};
 use ottla_testkit::{MemDisk, OpKind, WithTopic, log_settings};
 
 use crate::common::*;
@@ -87,6 +88,39 @@ fn recovery_detects_that_a_compacted_log_has_lost_its_last_batches_and_their_ind
     let config = small().with_topic(|topic| topic.cleanup_policy.compact = true);
     let (log, _) = open(&disk, &config, unclean(Offset(0))).unwrap();
     assert_eq!(log.log_end_offset(), Offset(3));
+}
+
+#[test]
+fn a_gap_in_a_compacted_log_is_a_loss_only_after_a_roll_of_this_release() {
+    let config = small().with_topic(|topic| topic.cleanup_policy.compact = true);
+    for (has_own_rolls, recovery_point, end) in [(true, 0, 2), (false, 0, 7), (true, 5, 7)] {
+        let options = OpenLog { has_own_rolls, ..unclean(Offset(recovery_point)) };
+        let (log, _) = open(&disk_with(&[&[0, 1], &[5, 6]]), &config, options).unwrap();
+        assert_eq!(log.log_end_offset(), Offset(end), "{has_own_rolls}, {recovery_point}");
+    }
+}
+
+#[test]
+fn the_cleaner_does_not_merge_overlapping_segments() {
+    let config = log_settings().with_topic(|topic| topic.cleanup_policy.compact = true);
+    let disk = MemDisk::with_dirs(&["/data", DIR]);
+    for (segment, offsets) in [[0, 7], [5, 8], [9, 10]].into_iter().enumerate() {
+        let keyed = |offset| {
+            let options = BatchOptions { base_offset: Offset(offset), ..BatchOptions::default() };
+            let mut batch = BatchBuilder::new(options);
+            batch
+                .append(Timestamp(T0), Some(format!("{segment} {offset}").as_bytes()), Some(b"v"))
+                .unwrap();
+            batch.build().unwrap()
+        };
+        disk.put(segment_path(offsets[0]), &offsets.map(keyed).concat());
+    }
+    let (mut log, _) = open(&disk, &config, unclean(Offset(0))).unwrap();
+    flush(&mut log);
+    let mut work =
+        crate::compaction::start(&mut log, &crate::compact_rules::ALWAYS, None, 0).unwrap();
+    let error = (0..100).find_map(|_| work.step(1 << 20).err()).unwrap();
+    assert!(error.to_string().contains("the batch at offset 5 overlaps"), "{error}");
 }
 
 #[test]

@@ -14,7 +14,7 @@ impl RemoteLogManager {
     /// Whether a former owner, or the original of a restored cluster, may still serve the segment.
     pub(super) fn is_kept(&self, segment: &RemoteSegment) -> bool {
         let flags = SegmentFlags::of(segment);
-        flags.is_kept(self.deps.runtime.now().wall)
+        flags.is_kept(self.deps.cache.clock().expiry_time(self.deps.runtime.now()))
             || self.delaying_recovery().is_some_and(|recovery| {
                 let has_earlier_epoch = segment.last_epoch() < recovery.leader_epoch;
                 let is_exempt = flags.after_recovery == Some(recovery.id);
@@ -36,7 +36,7 @@ impl RemoteLogManager {
     fn delaying_recovery(&self) -> Option<PastRecovery> {
         let cache = &self.deps.cache;
         let end_ms = cache.config().get(keys::OTTLA_REMOTE_STORAGE_KEPT_UNTIL);
-        if self.deps.runtime.now().wall.0 >= end_ms {
+        if cache.clock().expiry_time(self.deps.runtime.now()).0 >= end_ms {
             return None;
         }
         PastRecovery::latest(&cache.image())

@@ -277,7 +277,8 @@ impl RemoteLogManager {
         is_held |= partition.has_deferred_changes();
         let limits =
             if is_held { Retention::UNLIMITED } else { Retention::of(&partition.topic_settings()) };
-        let mut plan = retention::plan(&remote, leader, limits, now.wall);
+        let expiry_time = self.deps.cache.clock().expiry_time(now);
+        let mut plan = retention::plan(&remote, leader, limits, expiry_time);
         let found = self.presence.lock().found(key);
         let planned_count = plan.obsolete.len();
         plan.keep_unreplaced(&listed, &leader.lineage, |it| found.contains_key(&it.id));

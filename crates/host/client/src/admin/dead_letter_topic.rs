@@ -2,7 +2,7 @@
 
 use ottla_security::Operation;
 
-use super::configs::{ConfigResource, ConfigType};
+use super::configs::{ConfigResource, ConfigType, DescribeConfigsOptions};
 use crate::Cluster;
 use crate::failure::{Outcome, failed};
 use crate::text::shell_word;
@@ -17,6 +17,19 @@ const POLICY: &str = "cleanup.policy";
 
 /// The first `share.version` with dead-letter topics.
 const DEAD_LETTERS_VERSION: i16 = 2;
+
+/// The internal topic that has pointers to the exhausted tasks of groups without a usable dead-letter topic.
+pub const FALLBACK_TOPIC: &str = "__share_group_dead_letters";
+const FALLBACK: &str = "ottla.share.dead.letters.fallback.enable";
+
+/// Where a share group's dead letters go.
+#[derive(Debug, Clone)]
+pub struct DeadLetterSettings {
+    /// The group's own topic; empty if it has none.
+    pub topic: String,
+    /// [`FALLBACK_TOPIC`], unless the group or the cluster does without it.
+    pub fallback: Option<&'static str>,
+}
 
 /// The broker settings that govern dead-letter topics.
 struct Rules {
@@ -81,15 +94,37 @@ impl Cluster {
         Ok(None)
     }
 
-    /// Returns a group's dead-letter topic, which is empty if it has none; `None` if the user may not read that.
-    pub async fn dead_letter_topic_of(&mut self, group: &str) -> Outcome<Option<String>> {
+    /// Returns where a group's dead letters go; `None` if the user may not read that.
+    pub async fn dead_letter_topic_of(
+        &mut self,
+        group: &str,
+    ) -> Outcome<Option<DeadLetterSettings>> {
         if self.is_denied_on_group(group, Operation::DescribeConfigs).await? {
             return Ok(None);
         }
         let resource = ConfigResource { kind: ConfigType::Group, name: group.into() };
         let entries = self.describe_config(&resource, false).await?;
-        let entry = entries.into_iter().find(|entry| entry.name == DEAD_LETTER_TOPIC);
-        Ok(Some(entry.and_then(|entry| entry.value).unwrap_or_default()))
+        let topic = entries.into_iter().find(|entry| entry.name == DEAD_LETTER_TOPIC);
+        Ok(Some(DeadLetterSettings {
+            topic: topic.and_then(|entry| entry.value).unwrap_or_default(),
+            fallback: self.has_fallback(resource).await?.then_some(FALLBACK_TOPIC),
+        }))
+    }
+
+    /// A broker describes the default of [`FALLBACK`] only on request, and only if it has that setting.
+    async fn has_fallback(&mut self, group: ConfigResource) -> Outcome<bool> {
+        let options = DescribeConfigsOptions {
+            keys: Some(&[FALLBACK]),
+            include_synonyms: false,
+            include_documentation: false,
+        };
+        let results = self.describe_configs(&[group], options).await?;
+        let mut entries = results.iter().flat_map(|result| &result.configs);
+        let value = entries.find(|entry| entry.name == FALLBACK).and_then(|it| it.value.as_ref());
+        if !value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+            return Ok(false);
+        }
+        Ok(self.finalized_features().await?.get("share.version") >= Some(&DEAD_LETTERS_VERSION))
     }
 
     async fn dead_letter_rules(&mut self) -> Outcome<Rules> {

@@ -123,12 +123,13 @@ async fn dead_letter_topic(kafka: &mut Kafka, group: &Group) -> Option<DeadLette
     if group.kind != "share" {
         return None;
     }
-    let name = kafka.dead_letter_topic_of(&group.id).await.ok()??;
+    let settings = kafka.dead_letter_topic_of(&group.id).await.ok()??;
+    let name = settings.topic;
     let mut problem = None;
     if !name.is_empty() {
         problem = kafka.dead_letter_topic_problem(&name).await.ok().flatten();
     }
-    Some(DeadLetterTopic { name, problem })
+    Some(DeadLetterTopic { name, problem, fallback: settings.fallback })
 }
 
 pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {

@@ -42,9 +42,11 @@ const QUEUE_COUNTS = [["Waiting for retry", "waiting"], ["In flight", "in_flight
 
 /** @param {any} topic */
 function deadLetterTopic(topic) {
-  if (topic.name === "") return sign("warn", "The group has no dead-letter topic, so it discards the tasks that fail.");
+  const lost = topic.fallback ? "that its members reject" : "that fail";
+  const fallback = topic.fallback && [" Exhausted tasks get pointers in ", link(`topics/${part(topic.fallback)}`, topic.fallback), "."];
+  if (topic.name === "") return [sign("warn", `The group has no dead-letter topic, so it discards the tasks ${lost}.`), fallback];
   const name = link(`topics/${part(topic.name)}`, topic.name);
-  return topic.problem ? [sign("warn", "The group discards the tasks that fail, because"), " ", name, ` cannot work: ${topic.problem}`]
+  return topic.problem ? [sign("warn", `The group discards the tasks ${lost}, because`), " ", name, ` cannot work: ${topic.problem}.`, fallback]
     : ["The tasks that fail go to ", name, "."];
 }
 

@@ -4,7 +4,6 @@ use ottla_broker::Partition;
 
 use crate::driver::Simulation;
 use crate::edge_cases::DELETE_RETENTION;
-use crate::faults::schedule::FaultKind;
 use crate::records::{self, RecordId};
 use crate::tiering::Retention;
 use crate::time::{MILLISECOND, SECOND};
@@ -76,7 +75,7 @@ impl Simulation {
 
     /// The id from which all records are younger than `age` on every clock, until the next check.
     fn first_younger_than(&self, age: u64) -> RecordId {
-        if self.faults.injected.contains_key(&FaultKind::ClockJump) {
+        if self.faults.has_unnoticed_clock_jump {
             return RecordId::MAX;
         }
         let old = self.record_ages.0.iter().rfind(|(at, _)| at + age <= self.now + SECOND / 2);
@@ -104,12 +103,12 @@ mod tests {
     use crate::checkers::fixtures::cluster;
 
     #[test]
-    fn a_young_record_may_expire_only_after_a_clock_jump() {
+    fn a_young_record_may_expire_only_after_an_unnoticed_clock_jump() {
         let mut simulation = cluster();
         simulation.record_ages = RecordAges(vec![(SECOND, 10), (9 * SECOND, 90)]);
         simulation.now = 10 * SECOND;
         assert_eq!(simulation.first_younger_than(3 * SECOND), 10);
-        simulation.faults.injected.insert(FaultKind::ClockJump, 1);
+        simulation.faults.has_unnoticed_clock_jump = true;
         assert_eq!(simulation.first_younger_than(3 * SECOND), RecordId::MAX);
     }
 }

@@ -289,6 +289,8 @@ impl Simulation {
             high_watermark: leader.log_end_offset().0,
             records,
             survival: Survival::All,
+            // A cluster does not wait for a replica that is down.
+            had_disk_fault: true,
             partition_id,
             retention: false,
         };

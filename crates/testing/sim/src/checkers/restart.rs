@@ -47,11 +47,13 @@ const EVENTS_MAX: u64 = 2_000_000;
 pub(crate) struct RestartChecker {
     /// Which data the next audit must find: the weakest guarantee of any process exit since the last audit.
     survival: Survival,
+    /// Whether any of those processes had a disk fault.
+    had_disk_fault: bool,
 }
 
 impl RestartChecker {
     pub(crate) const fn new() -> Self {
-        Self { survival: Survival::Clean }
+        Self { survival: Survival::All, had_disk_fault: false }
     }
 }
 
@@ -107,10 +109,10 @@ impl Simulation {
         let Some(checker) = &mut self.restarts else { return };
         let survival = match crash {
             Some(CrashKind::PowerLoss) => Survival::Synced,
-            None if !self.model.disk_fault => Survival::Clean,
             Some(CrashKind::Kill) | None => Survival::All,
         };
         checker.survival = checker.survival.min(survival);
+        checker.had_disk_fault |= self.model.disk_fault;
         if survival == Survival::Synced && !self.topology.is_synced {
             self.model.commits.forget();
         }
@@ -141,8 +143,8 @@ impl Simulation {
             return self.crash(id, CrashKind::Kill, self.faults.full_until - self.now);
         }
         self.model.disk_fault = is_full;
-        let survival = std::mem::replace(&mut checker.survival, Survival::Clean);
-        let result = audit(&process.broker, &process.env, &mut self.model, survival);
+        let exits = std::mem::replace(checker, RestartChecker::new());
+        let result = audit(&process.broker, &process.env, &mut self.model, &exits);
         if let Err(message) = result
             && machine.failed().is_none()
         {
@@ -170,7 +172,7 @@ fn audit(
     broker: &Arc<Broker>,
     env: &Arc<SimEnv>,
     model: &mut Model,
-    survival: Survival,
+    exits: &RestartChecker,
 ) -> Result<(), String> {
     let connection =
         wire::accept(broker, env, u64::MAX, Address::broker(NODE), ottla_broker::ANONYMOUS);
@@ -186,7 +188,7 @@ fn audit(
     for (name, id, count) in &found {
         for index in 0..*count {
             let retention = model.topics.get(id).is_some_and(|topic| topic.retention);
-            let audit = auditor.partition(name, (*id, index), survival, retention)?;
+            let audit = auditor.partition(name, (*id, index), exits, retention)?;
             model.counts.audited += audit.records.len() as u64;
             model.check((*id, index), |partition, sent| partition.audited(&audit, sent));
         }
@@ -236,7 +238,7 @@ impl Auditor {
         &mut self,
         name: &str,
         partition_id: PartitionId,
-        survival: Survival,
+        exits: &RestartChecker,
         retention: bool,
     ) -> Result<Audit, String> {
         let log_start = self.list(name, partition_id.1, EARLIEST)?;
@@ -256,7 +258,16 @@ impl Auditor {
                 return Err(format!("{name}-{} has no record at offset {next}", partition_id.1));
             }
         }
-        Ok(Audit { log_start, high_watermark, records: found, survival, partition_id, retention })
+        let RestartChecker { survival, had_disk_fault } = *exits;
+        Ok(Audit {
+            log_start,
+            high_watermark,
+            records: found,
+            survival,
+            had_disk_fault,
+            partition_id,
+            retention,
+        })
     }
 
     fn fetch(&mut self, (topic_id, partition): PartitionId, at: i64) -> Result<Bytes, String> {

@@ -11,6 +11,7 @@ use super::network::ConnectionId;
 use super::peers::PeerKey;
 use super::storage::DiskFault;
 use super::{Event, RETRY, Simulation};
+use crate::faults::schedule::FaultKind;
 use crate::time::{SECOND, jitter};
 use crate::topology::NodeId;
 use crate::violation::ViolationKind;
@@ -335,6 +336,9 @@ impl Simulation {
         self.finish_jobs(id);
         let machine = &mut self.machines[id];
         machine.incarnation += 1;
+        // The process may not have stored its hold on expiry yet.
+        self.faults.has_unnoticed_clock_jump |=
+            machine.clock_offset_ms > 0 && self.faults.injected.contains_key(&FaultKind::ClockJump);
         machine.paused_until = 0;
         machine.stalled_queues.clear();
         machine.has_power &= crash_kind == CrashKind::Kill;

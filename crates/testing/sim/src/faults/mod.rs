@@ -32,6 +32,9 @@ use crate::topology::NodeId;
 /// How long clients keep working after a fault ends. During that time, a message can trigger another fault.
 const AFTERMATH: u64 = 2 * SECOND;
 
+/// A running broker suspends expiry once its wall clock has gained this much.
+const NOTICED_JUMP_MS: i64 = 10 * 60_000;
+
 #[derive(Default)]
 pub(crate) struct Faults {
     /// The time by which all faults are over.
@@ -44,6 +47,8 @@ pub(crate) struct Faults {
     expectation: Option<(u64, Expectation)>,
     pub(crate) injected: BTreeMap<FaultKind, u64>,
     pub(crate) triggered: u64,
+    /// Whether a wall clock was wrong in a way that [`ottla_runtime::ClockGuard`] cannot notice.
+    pub(crate) has_unnoticed_clock_jump: bool,
     pub(crate) has_destroyed_records: bool,
     /// The faults that start when one of their trigger messages passes between two nodes.
     armed: Vec<Fault>,
@@ -174,7 +179,11 @@ impl Simulation {
                 // Keep the jump small with transactions: as in Kafka, they time out by the wall clock, so a
                 // jump can postpone their abort.
                 let max_ms = if self.workload.transactions.is_some() { 20_000 } else { 3_600_000 };
-                machine.clock_offset_ms = self.rng.below(2 * max_ms) as i64 - max_ms as i64;
+                let offset_ms = self.rng.below(2 * max_ms) as i64 - max_ms as i64;
+                let gain_ms = offset_ms - machine.clock_offset_ms.max(0);
+                self.faults.has_unnoticed_clock_jump |=
+                    gain_ms <= NOTICED_JUMP_MS || machine.process.is_none();
+                machine.clock_offset_ms = offset_ms;
                 let jumped = &mut self.model.transactions.clock_jumped;
                 *jumped = Some(end).max(*jumped);
                 return FollowUp::ResetClock;

@@ -506,7 +506,7 @@ impl Model {
             .for_each(|partition| partition.set_durability(Durability::Unsynced));
     }
 
-    /// Records that the broker acknowledged the config change to `flush.messages=1` at time `now`.
+    /// Records that the broker acknowledged the config change that enables syncs at time `now`.
     pub(crate) fn switch_to_synced(&mut self, id: Uuid, now: u64) {
         let Some(topic) = self.topics.get_mut(&id) else { return };
         topic.durability = Durability::Synced;

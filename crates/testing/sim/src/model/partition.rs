@@ -19,7 +19,7 @@ pub(crate) enum Durability {
     Replicated,
     /// The broker acknowledges after fsync, so acknowledged and visible records survive every fault.
     Synced,
-    /// The topic was switched to `flush.messages=1` at this time. Once a batch sent after that is
+    /// The topic was switched to syncing at this time. Once a batch sent after that is
     /// acknowledged, all earlier records are on disk too.
     SyncedSince(u64),
     /// Acknowledged records survive a process crash but not a power loss.
@@ -31,10 +31,8 @@ pub(crate) enum Durability {
 pub(crate) enum Survival {
     /// After a power loss: the records that were known to be synced.
     Synced,
-    /// After a kill, which preserves the page cache: all acknowledged or visible records.
+    /// After a kill, which preserves the page cache, or a graceful shutdown: all acknowledged or visible records.
     All,
-    /// After a graceful shutdown: all acknowledged or visible records, and the log start offset.
-    Clean,
 }
 
 /// The contents of a partition after a restart, or at the end of a cluster run.
@@ -44,6 +42,8 @@ pub(crate) struct Audit {
     /// The entries with their offsets, in order.
     pub(crate) records: Vec<(i64, Entry)>,
     pub(crate) survival: Survival,
+    /// Whether a full or failing disk may have rejected a checkpoint.
+    pub(crate) had_disk_fault: bool,
     pub(crate) partition_id: PartitionId,
     /// Whether `retention.ms` or `retention.bytes` was ever set. If so, the log may start at any offset.
     pub(crate) retention: bool,
@@ -330,7 +330,7 @@ impl Partition {
         let Audit { log_start, high_watermark, survival, .. } = *audit;
         let must_end = match survival {
             Survival::Synced => self.durable_end,
-            Survival::All | Survival::Clean => self.known_end(),
+            Survival::All => self.known_end(),
         };
         if high_watermark < must_end && !self.may_end_before(must_end) {
             return Err(ViolationKind::RecordLost.with(format!(
@@ -344,7 +344,7 @@ impl Partition {
                 "the log starts at {log_start}, but deletion was only requested up to {requested}"
             )));
         }
-        if survival == Survival::Clean && log_start < self.deleted {
+        if !audit.had_disk_fault && log_start < self.deleted {
             let deleted = self.deleted;
             return Err(ViolationKind::OffsetRegressed.with(format!(
                 "the log starts at {log_start}, but deletion up to {deleted} was acknowledged"
@@ -362,7 +362,7 @@ impl Partition {
                 .map_err(|violation| violation.context("in the audit"))?;
         }
         self.high_watermark = high_watermark;
-        // Accept a lower log start offset: only a graceful shutdown is sure to checkpoint the latest one.
+        // Accept a lower log start offset: a disk fault may have kept the latest one out of the checkpoint.
         self.deleted = self.deleted.min(log_start);
         // The whole log is durable now, because recovery syncs it before the broker serves it.
         self.durable_end = high_watermark;

@@ -253,7 +253,8 @@ fn a_node_is_drained_while_another_dies_and_then_forgotten() {
 
 #[test]
 fn an_unclean_election_tells_which_offsets_are_lost() {
-    let mut nodes = Nodes::trio("unclean", "unclean.leader.election.enable=true\n");
+    let mut nodes =
+        Nodes::trio("unclean", "unclean.leader.election.enable=true\nmin.insync.replicas=1\n");
     nodes.ok("cluster health --wait=2m");
     nodes.ok("topic create orders -p 1 -r 2");
     nodes.ok("topic produce orders a b");

@@ -268,7 +268,7 @@ fn a_user_without_access_to_topic_configs_plans_and_adds_replicas() {
 #[test]
 fn the_disk_of_the_last_replica_in_sync_is_not_replaced_silently() {
     let mut nodes = Nodes::in_racks("last-isr", &[(BOTH, "a"), ("broker", "a"), ("broker", "a")]);
-    nodes.ok("kafka-topics --create --topic orders --replica-assignment 3:2");
+    nodes.ok("kafka-topics --create --topic orders --replica-assignment 3:2 --config min.insync.replicas=1");
     nodes.kill(2);
     await_fenced(&nodes, 2);
     nodes.ok("topic produce orders a");

@@ -84,6 +84,8 @@ impl Broker {
                 self.logs.submit_all(DirectoryWork::Scrub);
                 self.logs.submit_all(DirectoryWork::Repair);
                 self.logs.submit_all(DirectoryWork::RecheckUnreadable);
+                self.logs.submit_all(DirectoryWork::TruncatedRecords);
+                self.logs.submit_all(DirectoryWork::HangingTransactions);
                 let now = self.env().now();
                 self.check_health(now);
                 self.flush_log_limits(now.monotonic);

@@ -46,6 +46,8 @@ impl FutureLog {
         let is_new = self.end_max.is_none();
         let (start, _, _) = partition.read_to_copy(Offset::ZERO, 0)?;
         let options = OpenLog {
+            has_own_rolls: false,
+            suspends_expiry: false,
             recovery_point: Offset::ZERO,
             log_start_offset: if is_new { start } else { Offset::ZERO },
             // A clean shutdown does not vouch for a future log that it never opened.

@@ -130,7 +130,7 @@ impl Moves {
         let Some(source) = self.ctx.state_of(source) else { return Ok(false) };
         let high_watermark = partition.high_watermark();
         partition.switch_log(log, &future.target, |log, current| -> MoveResult<bool> {
-            let is_complete = log.flushed_offset() >= current.flushed_offset()
+            let is_complete = log.flushed_offset() >= current.synced_end()
                 && !was_copied_again(current, future.source_truncations)
                 && copy_tail(log, current, now)?
                 && (log.remembered_remote_start().is_some()

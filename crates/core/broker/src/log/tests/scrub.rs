@@ -142,7 +142,8 @@ fn changes_during_a_pass_raise_no_issue() {
         [("truncation", truncate), ("retention", expire), ("deletion", delete)];
     for (name, change) in changes {
         let disk = formatted_disk();
-        let fixture = start(&disk, &[(RATE, "10000"), ("log.retention.ms", "500")], 1000);
+        let fixture =
+            start(&disk, &[(RATE, "10000"), ("log.retention.ms", "500"), super::UNSYNCED], 1000);
         // The change removes this batch before the pass reaches it.
         flip(&disk, 900 * BATCH + 70, 1);
         fixture.scrub_for(1000);

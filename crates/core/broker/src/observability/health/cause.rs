@@ -109,6 +109,14 @@ causes! {
     MirrorStalled = "mirror-stalled", Warning, UNTIL_RESOLVED;
     /// Topic limits are set, but the active controller does not enforce them.
     TopicLimits = "topic-limits", Warning, UNTIL_RESOLVED;
+    /// The wall clock has jumped ahead, or is ahead of the other nodes, so expiry by time is suspended.
+    WallClock = "wall-clock", Warning, UNTIL_RESOLVED;
+    /// A replica has truncated records that may have been committed, and keeps a copy of them.
+    TruncatedRecords = "kept-records", Warning, UNTIL_RESOLVED;
+    /// The log of a reassigned replica is kept, because its partition has no leader.
+    RemovedReplica = "kept-records", Warning, UNTIL_RESOLVED;
+    /// A transaction blocks `read_committed` consumers, and its coordinator will not end it.
+    HangingTransaction = "hanging-transaction", Warning, UNTIL_RESOLVED;
 }
 
 impl NodeCause {

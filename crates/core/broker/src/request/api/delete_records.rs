@@ -1,4 +1,4 @@
-//! DeleteRecords (KIP-107): advances the log start offset, and responds once all live replicas have advanced.
+//! DeleteRecords (KIP-107): advances the log start offset, and responds once all live replicas have checkpointed it.
 //!
 //! Kafka's counterparts are `ReplicaManager.deleteRecords` and `DelayedDeleteRecords`.
 
@@ -12,6 +12,7 @@ use ottla_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use ottla_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use ottla_replication::LocalLogs;
 use ottla_replication::partition::Partition;
 use ottla_security::Resource;
 
@@ -23,6 +24,9 @@ use crate::request::slow_disks;
 
 /// The request offset that means the high watermark.
 const TO_HIGH_WATERMARK: i64 = -1;
+
+/// The shortest timeout without followers. Kafka responds at once then, so a client may send none.
+const CHECKPOINT_WAIT_MS: i32 = 5000;
 
 pub(super) struct DeleteRecords;
 
@@ -54,7 +58,11 @@ impl ApiHandler for DeleteRecords {
         let topics: Vec<_> = topics.collect();
         // Wait for the low watermarks: a lagging follower that became leader would serve the deleted
         // records again.
-        let deadline = ctx.deadline(request.timeout_ms);
+        let mut deletions = topics.iter().flat_map(|topic| &topic.partitions);
+        let awaits_followers =
+            deletions.any(|(_, it)| it.as_ref().is_ok_and(|it| it.partition.has_followers()));
+        let timeout_min_ms = if awaits_followers { 0 } else { CHECKPOINT_WAIT_MS };
+        let deadline = ctx.deadline(request.timeout_ms.max(timeout_min_ms));
         Reply::wait(wait_until(deadline, move |ctx, expired| poll(ctx, &topics, expired)))
     }
 }
@@ -152,6 +160,7 @@ fn delete(ctx: &Context<'_>, topic: &str, index: i32, offset: i64) -> Result<Del
             Ok(log.released_end())
         })
         .map_err(|error| ErrorCode::from(&error))?;
+    ctx.logs.request_log_start_checkpoint(&partition.directory());
     // Delete the segments below the new log start offset now, not at the next retention check.
     ctx.logs.retention.request_after_trim(&partition);
     let range = if to > offsets.log_start {

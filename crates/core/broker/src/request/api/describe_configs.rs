@@ -23,6 +23,7 @@ use super::config_resource::{self, ResourceError};
 use super::{ErasedReply, Operation, Row, Rule};
 use crate::request::connection::{Part, Response};
 use crate::request::context::Context;
+use crate::share::FALLBACK_KEY;
 
 /// Once a response has this many bytes, further resources get INVALID_REQUEST.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
@@ -34,6 +35,8 @@ const RESOURCE_COST: usize = 200;
 const FLEXIBLE_FROM: i16 = 4;
 /// The `ConfigType` of a string value.
 const STRING_TYPE: i8 = 2;
+/// The same for a boolean.
+const BOOLEAN_TYPE: i8 = 1;
 
 /// Returns the row of the DescribeConfigs API.
 pub(super) const fn row() -> Row {
@@ -253,9 +256,30 @@ fn describe(ctx: &Context<'_>, entries_key: &EntriesKey<'_>) -> Vec<Entry> {
             }
             entries
         }
-        ConfigResource::GROUP => ottla_config::describe_group(overrides, &config),
+        ConfigResource::GROUP => {
+            let mut entries = ottla_config::describe_group(overrides, &config);
+            let is_listed = entries.iter().any(|entry| entry.name == FALLBACK_KEY);
+            if entries_key.keys.contains(FALLBACK_KEY) && !is_listed {
+                entries.push(default_fallback());
+            }
+            entries
+        }
         ConfigResource::CLIENT_METRICS => ottla_config::describe_client_metrics(overrides),
         _ => loggers(ctx),
+    }
+}
+
+/// Tells a client that asks for it by name that the dead-letter fallback exists, although nobody has set it.
+fn default_fallback() -> Entry {
+    Entry {
+        name: FALLBACK_KEY.to_owned(),
+        value: Some("true".to_owned()),
+        source: Source::Default,
+        read_only: false,
+        sensitive: false,
+        ty: BOOLEAN_TYPE,
+        doc: "Whether exhausted records get pointers in the internal dead-letter topic.",
+        synonyms: Vec::new(),
     }
 }
 

@@ -250,8 +250,13 @@ impl RequestState {
             response: ProduceResponse { responses, ..ProduceResponse::default() },
             acks_all,
             failed: results.failed,
+            deadline: ctx.deadline(ack_timeout_ms(
+                ctx,
+                request.timeout_ms,
+                acks_all,
+                &results.waits,
+            )),
             waits: if request.acks == 0 { SmallVec::new() } else { results.waits },
-            deadline: ctx.deadline(request.timeout_ms),
             retry_at: Monotonic::NEVER,
         })
     }
@@ -564,7 +569,10 @@ pub(super) fn find(
         return Err(ErrorCode::UnknownTopicOrPartition);
     };
     ctx.check_topic(Operation::Write, found)?;
-    if is_internal_topic(&found.name) && *ctx.request.client_id != *ADMIN_CLIENT {
+    if is_internal_topic(&found.name)
+        && *ctx.request.client_id != *ADMIN_CLIENT
+        && !ctx.may_keep_dead_letters(&found.name)
+    {
         return Err(ErrorCode::InvalidTopicException);
     }
     let partition = ctx.local_replica(found, index)?;
@@ -669,6 +677,21 @@ fn with_leaders(ctx: &Context<'_>, mut response: ProduceResponse) -> ProduceResp
     });
     response.node_endpoints = endpoints.collect();
     response
+}
+
+/// The shortest timeout of a wait for the leader's own sync. Kafka ignores the timeout then, so a client may send none.
+const SYNC_WAIT_MS: i32 = 5000;
+
+fn ack_timeout_ms(ctx: &Context<'_>, requested_ms: i32, acks_all: bool, waits: &[Pending]) -> i32 {
+    let has_followers = |wait: &Pending| {
+        let (image, name) = (ctx.cache.image(), &wait.partition.name);
+        let state = image.topic_by_id(name.topic_id).and_then(|topic| topic.partition(name.index));
+        state.is_some_and(|state| state.replicas.len() > 1)
+    };
+    if requested_ms >= SYNC_WAIT_MS || (acks_all && waits.iter().any(has_followers)) {
+        return requested_ms;
+    }
+    SYNC_WAIT_MS
 }
 
 struct AckWait {

@@ -226,6 +226,10 @@ fn find(
 ) -> Result<Arc<SharedPartition>, ErrorCode> {
     let topic = ctx.image.topic_by_id(topic_id).ok_or(ErrorCode::UnknownTopicId)?;
     ctx.check(Operation::Read, Resource::Topic(&topic.name))?;
+    if ctx.filters_records_of(&topic.name) {
+        // The members of a share group may have different permissions.
+        return Err(ErrorCode::TopicAuthorizationFailed);
+    }
     let found = ctx.partitions.find(topic, partition)?;
     // Only the leader may load the state: loading fences earlier epochs and resumes dead letters.
     found.offsets(None).map_err(|error| ErrorCode::from(&error))?;

@@ -9,6 +9,7 @@ use ottla_coordinator::{
 };
 use ottla_protocol::ids::PartitionIndex;
 use ottla_protocol::messages::*;
+use ottla_protocol::private_tags::{EpochStarts, PrivateField};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
@@ -134,7 +135,10 @@ handler! {
     ReadShareGroupState, 0..=0,
     ReadShareGroupStateRequest => ReadShareGroupStateResponse,
     read_share_group_state_response::ReadStateResult,
-    |p| ShareStateOperation::Read { leader_epoch: p.leader_epoch },
+    |p| ShareStateOperation::Read {
+        leader_epoch: p.leader_epoch,
+        epoch_starts: EpochStarts::read(&p.unknown_tagged_fields).unwrap_or_default(),
+    },
     |state| {
         state_epoch: state.state_epoch,
         start_offset: state.start_offset,
@@ -149,6 +153,7 @@ handler! {
     |p| ShareStateOperation::Write {
         state_epoch: p.state_epoch,
         leader_epoch: p.leader_epoch,
+        is_epoch_current: EpochStarts::is_in(&p.unknown_tagged_fields),
         start_offset: p.start_offset,
         complete_count: p.delivery_complete_count,
         batches: p.state_batches.iter().map(requested_batch).collect(),

@@ -16,6 +16,9 @@ use crate::share::{SharePartitionManager, SharedPartition};
 /// The maximum size of a batch with several records. It fits the smallest segment.
 pub(super) const BATCH_BYTES_MAX: usize = 1 << 20;
 
+pub(super) const TOPIC_HEADER: &str = "__dlq.errors.topic";
+pub(super) const GROUP_HEADER: &str = "__dlq.errors.group";
+
 /// The size from which a write takes no further sources.
 const WRITE_BYTES_MAX: usize = 4 << 20;
 
@@ -129,9 +132,7 @@ impl SharePartitionManager {
             };
             if target.is_compacted && record.key.is_none() {
                 // The topic would reject the whole batch.
-                let topic = &target.partition.topic;
-                let reason = format!("a record has no key; set cleanup.policy=delete on {topic}");
-                self.report_discarded(source, &reason);
+                self.report_discarded(source, &target.missing_key_message());
                 source.omitted.discarded += 1;
             } else if let Err(error) = batch.builder.append_record(&record) {
                 self.report_discarded(source, &error.to_string());
@@ -155,10 +156,10 @@ fn headers(
         "Offset delivery count exceeded the threshold."
     };
     [
-        ("__dlq.errors.topic", shared.partition.name.topic.to_string()),
+        (TOPIC_HEADER, shared.partition.name.topic.to_string()),
         ("__dlq.errors.partition", shared.key.partition.to_string()),
         ("__dlq.errors.offset", offset.to_string()),
-        ("__dlq.errors.group", shared.key.group.to_string()),
+        (GROUP_HEADER, shared.key.group.to_string()),
         ("__dlq.errors.delivery.count", letters.count.to_string()),
         ("__dlq.errors.message", reason.to_owned()),
     ]

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use ottla_config::{BrokerConfig, keys};
+use ottla_config::{BrokerConfig, GroupConfig, keys};
 use ottla_coordinator::TopicPartition;
 use ottla_locks::Mutex;
+use ottla_metadata::names::DEAD_LETTERS_TOPIC;
 use ottla_metadata::{ControllerCommand, ControllerResponse, Image};
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::messages::CreateTopicsRequest;
@@ -16,6 +17,7 @@ use ottla_runtime::rpc::ControllerReply;
 
 use super::denial::Denial;
 use super::{Source, WriteError};
+use crate::coordinator::internal_topics::automatic_topic;
 use crate::log::topic_config;
 use crate::share::{SharePartitionManager, settings};
 
@@ -38,6 +40,12 @@ pub(super) struct Target {
     pub(super) record_bytes_max: usize,
 }
 
+impl Target {
+    pub(super) fn missing_key_message(&self) -> String {
+        format!("a record has no key; set cleanup.policy=delete on {}", self.partition.topic)
+    }
+}
+
 /// A CreateTopics request. Once it has ended, this holds the controller's error, if any.
 pub(super) type Creation = OnceLock<Option<WriteError>>;
 
@@ -53,13 +61,9 @@ impl SharePartitionManager {
     ) -> Result<(Destination, Target), WriteError> {
         let (shared, creation) = (&source.shared, source.creation.take());
         let group = settings(&self.deps.cache, &shared.key.group);
-        let name = group.share_dead_letter_topic;
-        if name.is_empty() {
-            return Err(WriteError::Disabled);
-        }
         let config = self.deps.cache.config();
         let image = self.deps.cache.image();
-        check_topic(&name, &image, &config).map_err(WriteError::Permanent)?;
+        let name = topic_name(&group, source.uses_fallback(), &image, &config)?;
         let Some(topic) = image.topic(&name) else {
             let last_error = creation.as_deref().and_then(OnceLock::get).and_then(Option::as_ref);
             if let Some(error) = last_error {
@@ -80,11 +84,14 @@ impl SharePartitionManager {
         let batch_bytes_max = settings.max_message_bytes.min(settings.segment_bytes) as usize;
         let target = Target {
             partition: TopicPartition { topic: name.into(), partition: index.0 },
-            copy_records: group.share_dead_letter_copies,
+            copy_records: group.share_dead_letter_copies && !source.uses_fallback(),
             is_compacted: settings.cleanup_policy.compact,
             batch_bytes_max,
             record_bytes_max: batch_bytes_max.min(bytes(settings.max_decompressed_message_bytes)),
         };
+        if target.is_compacted && !target.copy_records {
+            return Err(WriteError::Permanent(target.missing_key_message()));
+        }
         let source_directory = shared.partition.directory().id;
         Ok((Destination { leader, isr, source_directory }, target))
     }
@@ -98,16 +105,10 @@ impl SharePartitionManager {
         }
         let creation = Arc::clone(creations.entry(name.to_owned()).or_default());
         drop(creations);
-        let configs = vec![
-            topic_config::setting("errors.deadletterqueue.group.enable", "true"),
-            topic_config::setting("message.timestamp.type", "CreateTime"),
-        ];
-        let topic = CreatableTopic {
-            name: name.into(),
-            num_partitions: -1,
-            replication_factor: -1,
-            configs,
-            ..Default::default()
+        let topic = if name == DEAD_LETTERS_TOPIC {
+            automatic_topic(&self.deps.cache, &name.into())
+        } else {
+            groups_topic(name)
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
         let now = self.deps.runtime.now();
@@ -116,6 +117,39 @@ impl SharePartitionManager {
         let outcome = Arc::clone(&creation);
         promise.on_complete(move |result| drop(outcome.set(creation_error(result))));
         creation
+    }
+}
+
+/// Returns the topic to write to: the group's own, or the fallback.
+fn topic_name(
+    group: &GroupConfig,
+    uses_fallback: bool,
+    image: &Image,
+    config: &BrokerConfig,
+) -> Result<String, WriteError> {
+    if uses_fallback {
+        let name = group.share_dead_letter_fallback.then(|| DEAD_LETTERS_TOPIC.to_owned());
+        return name.ok_or(WriteError::Disabled);
+    }
+    let name = &group.share_dead_letter_topic;
+    if name.is_empty() {
+        return Err(WriteError::Disabled);
+    }
+    check_topic(name, image, config).map_err(WriteError::Permanent)?;
+    Ok(name.clone())
+}
+
+/// Returns the CreateTopics entry for a group's own dead-letter topic.
+fn groups_topic(name: &str) -> CreatableTopic {
+    CreatableTopic {
+        name: name.into(),
+        num_partitions: -1,
+        replication_factor: -1,
+        configs: vec![
+            topic_config::setting("errors.deadletterqueue.group.enable", "true"),
+            topic_config::setting("message.timestamp.type", "CreateTime"),
+        ],
+        ..Default::default()
     }
 }
 

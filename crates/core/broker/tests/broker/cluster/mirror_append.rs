@@ -277,7 +277,8 @@ fn replicas_agree_on_gaps_and_the_log_start_across_a_leader_change() {
 
 #[test]
 fn a_new_replica_starts_inside_a_gap_and_is_read_only() {
-    let mut cluster = Cluster::with_mirror(&[2], &[]);
+    let mut cluster =
+        Cluster::with_mirror(&[2], &[("flush.messages", crate::durability::UNSYNCED.1)]);
     assert_eq!(cluster.mirror(2, &[empty(0), data(FAR), data(FAR + 9)], FAR + 3), Ok(FAR + 3));
     cluster.reassign("t", &[1]);
     assert_read_only(&mut cluster);

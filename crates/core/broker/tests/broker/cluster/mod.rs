@@ -3,11 +3,14 @@
 
 mod absent_replicas;
 mod clients;
+mod clocks;
 mod control_plane;
+mod defaults;
 mod deltas;
 mod disks;
 mod forwarding;
 mod isr;
+mod last_copies;
 mod mirror_append;
 mod paused_metadata;
 mod quorum;
@@ -109,6 +112,8 @@ pub(crate) struct Cluster {
     silent: Vec<usize>,
     /// What was sent to them.
     unheard: Vec<Call>,
+    /// Whether the nodes set one replica and a min ISR of 1 explicitly.
+    has_kafkas_defaults: bool,
     /// Further settings, by node id.
     overrides: Vec<(i32, &'static str, &'static str)>,
     /// Selects, by the sender's id, the requests that go to `held` in place of the network.
@@ -214,6 +219,7 @@ impl Cluster {
             answered: Vec::new(),
             silent: Vec::new(),
             unheard: Vec::new(),
+            has_kafkas_defaults: true,
             overrides: Vec::new(),
             holds: |_, _| false,
             held: Vec::new(),
@@ -227,6 +233,9 @@ impl Cluster {
         let settings = settings(id, self.controllers, self.changes);
         let mut settings: Vec<_> =
             settings.iter().map(|(key, value)| (*key, value.as_str())).collect();
+        if self.has_kafkas_defaults {
+            settings.extend([("default.replication.factor", "1"), ("min.insync.replicas", "1")]);
+        }
         let own = self.overrides.iter().filter(|(node, ..)| *node == id);
         settings.extend(own.map(|(_, key, value)| (*key, *value)));
         let (node, tasks) =
@@ -602,6 +611,18 @@ impl Cluster {
         let entries = disk.list(Path::new(ottla_test_node::node::DIR)).unwrap();
         let names = entries.into_iter().map(|entry| entry.name);
         names.filter(|name| name.starts_with(&format!("{topic}-0"))).collect()
+    }
+
+    /// The messages of a node's health issues with this cause.
+    fn issues(&self, id: i32, cause: &str) -> Vec<String> {
+        let issues = self.node(id).broker.health_issues().into_iter();
+        issues.filter(|issue| issue.cause.name() == cause).map(|issue| issue.message).collect()
+    }
+
+    /// Kills a node, and drops what it has not synced.
+    fn cut_power(&mut self, id: i32) {
+        self.kill(id);
+        self.disks[id as usize - 1] = self.disks[id as usize - 1].crash_drop_all();
     }
 
     fn leader(&self, topic: &str) -> i32 {

@@ -52,7 +52,8 @@ fn a_kill_is_proven_harmless_only_for_the_same_files_on_the_same_mount() {
 
 #[test]
 fn a_power_failure_is_proven_harmless_only_if_every_acknowledged_record_was_synced() {
-    for (values, leads) in [(["1", "1"], true), (["1000", "1"], true), (["1", "1000"], false)] {
+    let (_, never) = crate::durability::UNSYNCED;
+    for (values, leads) in [(["1", "1"], true), ([never, "1"], true), (["1", never], false)] {
         let mut cluster = last_replica(&values);
         assert_eq!(leads_after(&mut cluster, (0, 1), MemDisk::crash_drop_all), leads, "{values:?}");
         assert_eq!(cluster.log_end(2, "t") == Offset(2), leads, "{values:?}");

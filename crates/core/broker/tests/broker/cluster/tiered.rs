@@ -121,7 +121,8 @@ fn records_after_a_quick_re_enabling_stay() {
 #[test]
 fn a_log_survives_the_loss_of_its_topic_id_and_of_the_metadata_log() {
     let mut cluster = Cluster::start_tiered(&Arc::default());
-    cluster.run_for(2000);
+    // A checkpoint lists the log by its topic id.
+    cluster.run_for(6000);
     cluster.kill(3);
     cluster.until(|it| it.isr(TOPIC.1) == [1, 2], "without broker 3");
     let disk = cluster.disks[2].clone();

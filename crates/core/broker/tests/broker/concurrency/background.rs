@@ -380,7 +380,7 @@ fn a_moved_log_gets_its_retention_while_its_old_directory_is_paused() {
 
 #[test]
 fn a_slow_background_flush_does_not_delay_the_high_watermark_checkpoint() {
-    let fixture = Fixture::new(&[]);
+    let fixture = Fixture::new(&[crate::durability::UNSYNCED]);
     fixture.disk.refuse_tree_syncs();
     fixture.create("t", 1, &[]);
     fixture.produce("t", 0..3);

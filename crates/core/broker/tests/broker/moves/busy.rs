@@ -61,7 +61,7 @@ fn a_move_ends_although_a_large_batch_arrives_during_each_fsync() {
 
 #[test]
 fn a_move_ends_although_the_log_start_offset_rises_during_each_fsync() {
-    let (disk, node) = node_with_topic(&[]);
+    let (disk, node) = node_with_topic(&[("flush.messages", crate::durability::UNSYNCED.1)]);
     assert!(produce(&node, &mut node.connect(), 0..100));
     let (broker, replica) = (Arc::clone(&node.broker), partition(&node));
     assert!(moves_under_load(&disk, &node, move || {
@@ -124,7 +124,7 @@ fn a_move_leaves_a_disk_that_is_too_full_for_a_flush() {
     disk.fail(Fault::on(OpKind::Write).path("/data/t-0/leader-epoch*").error(Errno::NoSpace));
     append(&node.broker, &partition(&node), 10);
     node.run_jobs();
-    assert_eq!(partition(&node).high_watermark(), Offset(0));
+    assert_eq!(partition(&node).recovery_point(), Offset(0));
     move_to(&node, &mut node.connect(), MORE);
     (0..30).for_each(|_| node.pass(100));
     assert_eq!(directory(&node), MORE);

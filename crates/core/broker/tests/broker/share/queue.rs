@@ -89,7 +89,9 @@ impl Worker {
         configure(&node, (32, "g"), settings);
         let disk = disk.crash_keep_all();
         disk.put("/data/t-0/00000000000000000000.log", &log.concat());
-        let node = Node::start_with(&disk, &SETTINGS).unwrap();
+        let node =
+            Node::start_with(&disk, &[&SETTINGS[..], &[crate::durability::UNSYNCED]].concat())
+                .unwrap();
         node.pass(1000);
         set_offset(&node, 0);
         Self { client: node.connect(), node, epoch: 0 }
@@ -225,7 +227,7 @@ fn a_redelivery_omits_the_batches_between_its_records() {
 #[test]
 fn each_failed_record_counts_as_a_dead_letter_or_as_discarded() {
     let limit = ("share.delivery.count.limit", "2");
-    for (settings, want) in [(&[limit][..], [2, 0, 3]), (&[limit, DEAD_LETTER_TOPIC], [2, 3, 0])] {
+    for (settings, want) in [(&[limit][..], [2, 1, 2]), (&[limit, DEAD_LETTER_TOPIC], [2, 3, 0])] {
         let mut worker = Worker::start(&[whole(0..=3)], settings);
         worker.fetch(500);
         worker.acknowledge(&[0], ACCEPT);

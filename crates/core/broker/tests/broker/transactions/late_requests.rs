@@ -132,19 +132,23 @@ fn a_late_offset_commit_does_not_replace_the_offset_of_the_next_transaction() {
 }
 
 #[test]
-fn a_late_request_of_librdkafka_is_recognized_although_its_correlation_ids_start_again() {
-    let (_disk, node) = node(&[]);
-    let producer = Producer::init(&node, "x");
-    let software = m::ApiVersionsRequest {
-        client_software_name: "librdkafka".into(),
-        client_software_version: "2.16.0".into(),
-        ..Default::default()
-    };
-    let [mut old, mut new] = [2, 3].map(|connection_id| Numbered::open(&node, connection_id, 1));
-    old.call(&node, 3, &software).unwrap();
-    new.begin(&node, &producer);
-    assert!(new.commit_offset(&node, &producer, 20));
-    assert!(!old.commit_offset(&node, &producer, 10));
+fn a_late_request_of_a_client_without_a_pool_is_recognized_although_its_correlation_ids_start_again()
+ {
+    for name in ["librdkafka", "kafka-python"] {
+        let (_disk, node) = node(&[]);
+        let producer = Producer::init(&node, "x");
+        let software = m::ApiVersionsRequest {
+            client_software_name: name.into(),
+            client_software_version: "2.16.0".into(),
+            ..Default::default()
+        };
+        let [mut old, mut new] =
+            [2, 3].map(|connection_id| Numbered::open(&node, connection_id, 1));
+        old.call(&node, 3, &software).unwrap();
+        new.begin(&node, &producer);
+        assert!(new.commit_offset(&node, &producer, 20));
+        assert!(!old.commit_offset(&node, &producer, 10), "{name}");
+    }
 }
 
 #[test]

@@ -9,11 +9,13 @@ use super::SharePartition;
 use super::ranges::Delay;
 use crate::share::batch::DeliveryState;
 
-/// The delay before a released record is delivered again. The default is none.
+/// The delay before a released record is delivered again. `Default` gives none, as in Kafka.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RetryBackoff {
-    /// The delay after the first delivery, which doubles with each further one.
+    /// The first delay, which doubles with each further delivery.
     pub initial_ms: i64,
+    /// Whether the first release has no delay. Most groups never need one then, so they keep Kafka's window.
+    pub spares_first_retry: bool,
     /// The longest delay.
     pub max_ms: i64,
 }
@@ -32,18 +34,24 @@ pub struct WaitingRecords {
 }
 
 impl RetryBackoff {
-    pub(super) const fn is_enabled(self) -> bool {
-        self.initial_ms > 0
+    /// Whether records that a member releases after `count` deliveries must wait.
+    pub(super) const fn delays(self, count: i16) -> bool {
+        self.initial_ms > 0 && (count > 1 || !self.spares_first_retry)
     }
 
     /// When records that a member released after `count` deliveries may be delivered again.
     fn due(self, count: i16, released_at: Monotonic) -> Monotonic {
-        let doublings = count.saturating_sub(1).clamp(0, 62);
+        let doublings = count.saturating_sub(1 + i16::from(self.spares_first_retry)).clamp(0, 62);
         released_at.plus_millis(self.initial_ms.saturating_mul(1 << doublings).min(self.max_ms))
     }
 }
 
 impl SharePartition {
+    /// Whether [`super::ShareLimits::window`] limits the unfinished records, instead of the window's length.
+    pub(super) fn limits_unfinished_records(&self) -> bool {
+        self.backoff.delays(1) || self.ranges.oldest_delays().next().is_some()
+    }
+
     /// Replaces the retry backoff.
     pub fn set_backoff(&mut self, backoff: RetryBackoff) {
         self.backoff = backoff;

@@ -62,6 +62,7 @@ fn no_fetcher_holds_the_shared_lock_while_it_takes_a_partitions() {
     follower.respond(0, vec![follower.record(0, 10)]);
     let partition = follower.partition(0);
     partition.update_log(|log, _| Ok(log.increase_log_start_offset(Offset(1)))).unwrap();
+    partition.log_start_checkpointed(Offset(1));
     follower.pass(0);
     follower.respond(0, Vec::new());
     assert_eq!(only(only(follower.request(0).topics).partitions).log_start_offset, 1);

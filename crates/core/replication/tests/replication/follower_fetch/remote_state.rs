@@ -223,7 +223,7 @@ fn a_follower_restarts_after_the_first_segment_that_reaches_the_leaders_disk() {
     tiered.moved();
     assert_eq!(tiered.download(), 19);
     tiered.wait(0);
-    assert_eq!(tiered.position(), (20, 0, LOG_START));
+    assert_eq!(tiered.position(), (20, 0, 0), "the log start offset awaits its checkpoint");
     let partition = tiered.follower.partition(0);
     assert_eq!(partition.high_watermark(), Offset(20));
     assert_eq!(tiered.follower.logs.checkpoints.load(Ordering::Relaxed), 1);
@@ -351,7 +351,7 @@ fn a_divergence_below_the_local_log_start_empties_the_log() {
     let checkpointed = *tiered.follower.logs.checkpointed.lock();
     assert_eq!(checkpointed, Some((Offset(LOG_START), Offset(20))));
     assert_eq!(tiered.follower.partition(0).high_watermark(), Offset(LOG_START));
-    assert_eq!(tiered.position(), (LOG_START, -1, LOG_START));
+    assert_eq!(tiered.position(), (LOG_START, -1, 0), "the log start offset awaits its checkpoint");
 }
 
 /// Checks that `adopt` raises the log start offset only after the disk has the leader's released end.

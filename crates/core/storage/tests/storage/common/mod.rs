@@ -40,11 +40,25 @@ pub(crate) fn small() -> LogSettings {
 }
 
 pub(crate) fn unclean(recovery_point: Offset) -> OpenLog {
-    OpenLog { recovery_point, log_start_offset: Offset(0), clean: false, now: at(0) }
+    OpenLog {
+        has_own_rolls: false,
+        suspends_expiry: false,
+        recovery_point,
+        log_start_offset: Offset(0),
+        clean: false,
+        now: at(0),
+    }
 }
 
 pub(crate) fn clean() -> OpenLog {
-    OpenLog { recovery_point: Offset(0), log_start_offset: Offset(0), clean: true, now: at(0) }
+    OpenLog {
+        has_own_rolls: false,
+        suspends_expiry: false,
+        recovery_point: Offset(0),
+        log_start_offset: Offset(0),
+        clean: true,
+        now: at(0),
+    }
 }
 
 pub(crate) fn open(

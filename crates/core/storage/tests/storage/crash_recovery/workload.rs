@@ -108,6 +108,8 @@ pub(crate) fn open(disk: &MemDisk, config: &LogSettings, now: Now) -> Result<Log
     let clean = CleanShutdown::read(disk, root)?.is_some();
     CleanShutdown::delete(disk, root)?;
     let options = OpenLog {
+        has_own_rolls: false,
+        suspends_expiry: false,
         recovery_point: offset(RECOVERY_POINT)?,
         log_start_offset: offset(LOG_START)?,
         clean,

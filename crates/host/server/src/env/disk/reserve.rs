@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use ottla_config::REMOTE_LOG_METADATA_TOPIC;
+use ottla_metadata::names::INTERNAL_TOPICS;
 use ottla_platform::Errno;
 use ottla_storage::dirs::{META_PROPERTIES, METADATA_LOG};
 use parking_lot::Mutex;
@@ -23,9 +24,6 @@ const DEFAULT_BYTES: std::ops::RangeInclusive<u64> = (4 << 20)..=(128 << 20);
 /// The reserve is allocated once the free space falls below this, or the node has written this much. A node
 /// that stores little on a large disk, such as a test fixture, reserves nothing.
 const NEEDED_AT_BYTES: u64 = 1 << 30;
-
-const INTERNAL_TOPICS: [&str; 3] =
-    ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
 /// The class of a file. Its value is the number of steps of the reserve that the file may not use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

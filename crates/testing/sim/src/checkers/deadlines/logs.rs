@@ -53,8 +53,16 @@ impl Simulation {
         {
             let Some(broker) = machine.broker() else { continue };
             let (nodes, time) = ([broker.node_id()], self.backlog_of(machine).rewrite_time(load));
+            let doubts_clock =
+                broker.health_issues().iter().any(|it| it.cause.name() == "wall-clock");
             let mut add = |operation: Operation, what: String| {
-                found.push(operation.of(format!("{what} on {}", machine.id), &nodes, time));
+                if doubts_clock && matches!(operation, Operation::Compaction | Operation::Retention)
+                {
+                    return;
+                }
+                let hold =
+                    if operation == Operation::LogDeletion { self.replica_hold() } else { 0 };
+                found.push(operation.of(format!("{what} on {}", machine.id), &nodes, time + hold));
             };
             let moving = self.sample_directories(machine, &mut add);
             for replica in broker.partitions.all() {
@@ -88,7 +96,13 @@ impl Simulation {
         backlog
     }
 
-    /// Adds the future logs and the deleted logs. Returns the names of the partitions that move.
+    /// The time for which a broker keeps a removed replica: one and a half sessions, a confirmation of its metadata, and a check.
+    const fn replica_hold(&self) -> u64 {
+        let session = if self.topology.has_default_timeouts { 9 * SECOND } else { 3 * SECOND };
+        session * 3 / 2 + 4 * SECOND
+    }
+
+    /// Adds the future logs and the deleted logs, except those that a health issue reports as kept. Returns the names of the partitions that move.
     fn sample_directories(
         &self,
         machine: &Machine,
@@ -101,7 +115,11 @@ impl Simulation {
                     moving.extend(entry.name.rsplit_once('.').map(|(name, _)| name.to_owned()));
                     add(Operation::DirectoryMove, format!("{dir}/{}", entry.name));
                 } else if entry.name.ends_with("-delete") {
-                    add(Operation::LogDeletion, format!("{dir}/{}", entry.name));
+                    let path = format!("{dir}/{}", entry.name);
+                    let mut issues = machine.broker().into_iter().flat_map(|it| it.health_issues());
+                    if !issues.any(|issue| issue.subject == path) {
+                        add(Operation::LogDeletion, path);
+                    }
                 }
             }
         }

@@ -166,11 +166,11 @@ impl TopicAdmin {
             }
             0 => {
                 durability = Some(Durability::Unsynced);
-                ("flush.messages", "100")
+                ("flush.messages", "9223372036854775807")
             }
             1 => {
                 durability = Some(Durability::Synced);
-                ("flush.messages", "1")
+                ("flush.messages", one_of(cx.rng, &["1", "100"]))
             }
             2 => ("internal.segment.bytes", one_of(cx.rng, &[SEGMENT_BYTES_MIN, "20000"])),
             3 if topic.name != STABLE => {

@@ -27,6 +27,7 @@ fn audit(records: &[(i64, RecordId)], end: i64) -> Audit {
         high_watermark: end,
         records: records.iter().map(|&(offset, id)| (offset, Entry::Record(id))).collect(),
         survival: Survival::All,
+        had_disk_fault: true,
         partition_id: ID,
         retention: false,
     }
@@ -134,10 +135,13 @@ fn a_single_node_may_lose_only_unsynced_records_and_only_with_its_power() {
 }
 
 #[test]
-fn deleted_records_may_reappear_only_after_a_crash() {
-    for (survival, is_excused) in [(Survival::All, true), (Survival::Clean, false)] {
+fn deleted_records_may_reappear_only_after_a_disk_fault() {
+    for had_disk_fault in [true, false] {
         let partition = Partition { delete_requested: 1, deleted: 1, ..acknowledged(&[10]) };
-        assert_eq!(passes(partition, &Audit { survival, ..audit(&[(0, 10)], 1) }), is_excused);
+        assert_eq!(
+            passes(partition, &Audit { had_disk_fault, ..audit(&[(0, 10)], 1) }),
+            had_disk_fault
+        );
     }
 }
 

@@ -28,7 +28,9 @@ pub(super) async fn value(
     };
     let oldest_ms = optional::fetch(cluster, async |it| oldest_age_ms(rows, it).await).await;
     let topic = optional::fetch(cluster, async |it| it.dead_letter_topic_of(group).await).await;
-    let topic = topic.flatten();
+    let settings = topic.flatten();
+    let fallback = settings.as_ref().and_then(|settings| settings.fallback);
+    let topic = settings.map(|settings| settings.topic);
     let mut problem = None;
     if let Some(name) = topic.as_deref().filter(|name| !name.is_empty()) {
         problem =
@@ -43,6 +45,7 @@ pub(super) async fn value(
         "discarded": sum("discarded"),
         "dead_letter_topic": topic,
         "dead_letter_problem": problem.flatten(),
+        "dead_letter_fallback": fallback,
     })
 }
 
@@ -90,15 +93,21 @@ pub(super) fn text(queue: &Value) -> String {
         Some(0) => "none".to_owned(),
         Some(millis) => format!("{} old", show_duration(millis)),
     };
+    let fallback = queue.get("dead_letter_fallback").and_then(Value::as_str);
     let topic = match queue.get("dead_letter_topic").and_then(Value::as_str) {
         None => "unknown".to_owned(),
+        Some("") if fallback.is_some() => "no topic is set".to_owned(),
         Some("") => "no topic is set, so failed tasks are discarded".to_owned(),
         Some(_) => cell(queue.get("dead_letter_topic")),
     };
     let problem = queue.get("dead_letter_problem").filter(|it| !it.is_null());
     let problem = problem.map(|it| format!(", which is unusable: {}", cell(Some(it))));
+    let lacks_topic = problem.is_some() || queue.get("dead_letter_topic") == Some(&json!(""));
+    let fallback = fallback.filter(|_| lacks_topic).map_or_else(String::new, |name| {
+        format!("; exhausted tasks get pointers in {name}, and rejected ones are discarded")
+    });
     let mut text = format!(
-        "In flight:    {}\nWaiting:      {}\nOldest task:  {oldest}\nDead letters: {topic}{}\n",
+        "In flight:    {}\nWaiting:      {}\nOldest task:  {oldest}\nDead letters: {topic}{}{fallback}\n",
         shown("in_flight"),
         shown("waiting"),
         problem.unwrap_or_default()

@@ -128,6 +128,7 @@ fn cluster_state_in(topic: &str) -> Option<&'static str> {
         SCHEMAS_TOPIC => Some("all schemas, which consumers need to decode existing records"),
         "__consumer_offsets" => Some("all groups and their committed offsets"),
         "__share_group_state" => Some("the progress of all share groups"),
+        "__share_group_dead_letters" => Some("the pointers to the tasks that share groups gave up"),
         "__transaction_state" => Some("the state of all transactions"),
         _ => None,
     }

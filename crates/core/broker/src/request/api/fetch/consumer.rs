@@ -27,6 +27,9 @@ const READ_DEFERRAL: Duration = Duration::from_millis(2);
 /// third of that time.
 const DEFERRED_WAIT_MIN: Duration = Duration::from_millis(30);
 
+/// The most bytes of a partition whose records a network thread filters for one response.
+const FILTERED_BYTES_MAX: u32 = 1 << 20;
+
 struct Consumer {
     isolation: Isolation,
     /// The consumer's rack, if it should be redirected to a follower there.
@@ -80,7 +83,10 @@ impl FetchRules for Consumer {
     ) -> Result<Fetched, ErrorCode> {
         let partition = target.found.as_ref().map_err(|&error| error)?;
         // From version 11, consumers may fetch from followers (KIP-392).
-        let read = Read { leader_only: ctx.version() < 11, ..read };
+        let mut read = Read { leader_only: ctx.version() < 11, ..read };
+        if ctx.filters_records_of(&partition.name.topic) {
+            read.bytes_max = read.bytes_max.min(FILTERED_BYTES_MAX);
+        }
         let preferred = self.preferred_replica(ctx, partition, read.offset);
         let fetched = partition.locked(|locked| {
             if let Some(waiter) = waiter {

@@ -24,6 +24,9 @@ use crate::request::context::Context;
 /// Equals the default of `replica.fetch.max.bytes`.
 const STALLED_IN_SYNC_BYTES: u32 = 1 << 20;
 
+/// How long a fetch is parked while its follower checkpoints a log start offset, which only its next fetch can report.
+const CHECKPOINT_POLL_MS: i32 = 5;
+
 struct Follower {
     id: BrokerId,
     broker_epoch: i64,
@@ -62,6 +65,9 @@ pub(super) fn handle(
     // A single append must not wake a request that lingers.
     let waiter = if pause.is_zero() { Some(ctx.waiter) } else { None };
     let pass = fetch.read(ctx, waiter);
+    if pass.awaits_log_start {
+        fetch.deadline = fetch.deadline.min(ctx.deadline(CHECKPOINT_POLL_MS));
+    }
     if !pause.is_zero() {
         if fetch.deadline > now && fetch.may_linger(&pass) {
             fetch.linger_until = Some(now.plus(pause).min(fetch.deadline));
@@ -77,6 +83,11 @@ pub(super) fn handle(
         }
     }
     fetch.respond_or_park(ctx, pass)
+}
+
+/// Whether the follower has reported a lower log start offset than the leader's.
+fn lags_log_start(target: &Target, offsets: &Offsets) -> bool {
+    (0..offsets.log_start.0).contains(&target.want.log_start)
 }
 
 impl FetchRules for Follower {
@@ -172,6 +183,8 @@ impl FetchRules for Follower {
             let has_new_log_start =
                 (0..outcome.offsets.log_start.0).contains(&target.reported.log_start);
             pass.is_urgent |= has_new_log_start;
+            pass.awaits_log_start |=
+                target.is_outside_isr == Some(false) && lags_log_start(target, &outcome.offsets);
         }
         fetched
     }
@@ -182,6 +195,7 @@ impl FetchRules for Follower {
         Offset(target.want.offset).min(offsets.high_watermark) >= offsets.log_end
             && target.is_outside_isr == Some(false)
             && target.want.bytes_max != STALLED_FETCH_BYTES
+            && !lags_log_start(target, offsets)
     }
 
     /// A parked fetch would keep the follower from listing a partition that this broker has begun to lead.

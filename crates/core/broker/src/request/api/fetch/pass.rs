@@ -44,6 +44,8 @@ pub(super) struct ReadPass {
     is_complete: bool,
     /// Whether to respond immediately, for example with an error or a diverging epoch.
     pub(super) is_urgent: bool,
+    /// Whether an in-sync follower has yet to confirm a log start offset.
+    pub(super) awaits_log_start: bool,
     /// Whether a partition's records are not in the page cache.
     pub(super) has_cold: bool,
     /// See [`FetchRules::is_quota_exceeded`].
@@ -161,6 +163,7 @@ impl<R: FetchRules> DelayedFetch<R> {
             files_left: (ctx.logs.open_files_max() / OPEN_FILES_DIVISOR).max(1),
             is_complete: false,
             is_urgent: has_no_partitions,
+            awaits_log_start: false,
             has_cold: false,
             is_quota_exceeded: R::is_quota_exceeded(ctx),
             remote: RemotePass::EMPTY,

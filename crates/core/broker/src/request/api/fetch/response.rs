@@ -2,12 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use crate::share::readable_pointers;
 use ottla_protocol::messages::FetchResponse;
 use ottla_protocol::messages::fetch_response::{
     AbortedTransaction, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
 };
 use ottla_protocol::{ErrorCode, Records};
 use ottla_replication::partition::{Isolation, ReadOutcome};
+use ottla_security::{Operation, Resource};
+use ottla_storage::LogSlice;
+use std::time::Duration;
 
 use super::pass::ReadPass;
 use super::remote::RemoteOutcome;
@@ -16,13 +20,21 @@ use super::{DelayedFetch, FetchRules};
 use crate::clients::fetch_sessions::{FetchKey, Told};
 use crate::request::context::Context;
 
+/// The shortest `max_wait_ms` after which a missing download is an error. Most clients wait 500 ms, and brod 10 s.
+/// KafkaJS waits 5 s, and would rejoin its group after an error.
+const PATIENT_WAIT_MIN: Duration = Duration::from_secs(6);
+
 impl<R: FetchRules> DelayedFetch<R> {
     /// Builds the response, and records it in the session.
     pub(super) fn build_response(&mut self, ctx: &Context<'_>, pass: ReadPass) -> FetchResponse {
         let (mut response, isolation) = (FetchResponse::default(), self.rules.isolation());
         let is_incremental = self.session.as_ref().is_some_and(|session| session.is_incremental);
         let can_omit = pass.bytes > 0 && self.session.is_none();
-        for (target, result) in self.targets.iter_mut().zip(pass.results) {
+        let has_given_up = self.has_given_up_on_remote(ctx, &pass);
+        for (target, mut result) in self.targets.iter_mut().zip(pass.results) {
+            if has_given_up && matches!(result, Ok(Fetched::Remote(_, RemoteOutcome::Nothing))) {
+                result = Err(ErrorCode::NotLeaderOrFollower);
+            }
             let is_unreadable = result.as_ref().is_ok_and(Fetched::is_unreadable);
             if is_unreadable && can_omit && is_kafkajs(&ctx.request.client_id) {
                 continue;
@@ -57,6 +69,15 @@ impl<R: FetchRules> DelayedFetch<R> {
                 .end_request(session.request, self.targets.iter().map(Target::outcome));
         }
         response
+    }
+
+    /// Whether a patient client gets nothing, although remote storage has its records. brod takes such a response for
+    /// a gap, and skips an offset. An error makes it, and every other client, refresh its metadata and retry.
+    fn has_given_up_on_remote(&self, ctx: &Context<'_>, pass: &ReadPass) -> bool {
+        pass.remote.is_pending
+            && pass.bytes == 0
+            && ctx.now.monotonic >= self.deadline
+            && self.deadline.since(self.started) >= PATIENT_WAIT_MIN
     }
 }
 
@@ -128,7 +149,7 @@ fn partition_data(
         });
         data.aborted_transactions = Some(aborted.collect());
     }
-    let local = outcome.slice.map(|slice| ctx.attach(slice));
+    let local = outcome.slice.and_then(|slice| local_records(ctx, target, isolation, slice));
     let records = local.or_else(|| remote.map(|bytes| ctx.attach_bytes(bytes)));
     let has_records = records.is_some();
     if let Some(records) = records {
@@ -137,6 +158,26 @@ fn partition_data(
     }
     let sent = Told { high_watermark: offsets.high_watermark.0, log_start: offsets.log_start.0 };
     Some((data, sent, has_records))
+}
+
+fn local_records(
+    ctx: &Context<'_>,
+    target: &Target,
+    isolation: Isolation,
+    slice: LogSlice,
+) -> Option<Records> {
+    let is_filtered = isolation != Isolation::Replica
+        && target.found.as_ref().is_ok_and(|it| ctx.filters_records_of(&it.name.topic));
+    if is_filtered { readable_dead_letters(ctx, &slice) } else { Some(ctx.attach(slice)) }
+}
+
+/// Returns the pointers whose group and topic the client may read. After a read error, the client fetches again.
+fn readable_dead_letters(ctx: &Context<'_>, slice: &LogSlice) -> Option<Records> {
+    let readable = readable_pointers(&slice.read().ok()?, |group, topic| {
+        ctx.authorize_quietly(Operation::Read, Resource::Group(group))
+            && ctx.authorize_quietly(Operation::Read, Resource::Topic(topic))
+    });
+    (!readable.is_empty()).then(|| ctx.attach_bytes(readable.into()))
 }
 
 fn with_error(

@@ -18,6 +18,7 @@ mod transfer;
 mod writer;
 mod written;
 
+use crate::client::admin::dead_letter_topic::FALLBACK_TOPIC;
 use ottla_security::Operation;
 
 use self::progress::Progress;
@@ -29,7 +30,7 @@ use self::topics::Topics;
 use self::transfer::Transfer;
 use self::writer::Writer;
 use crate::client::Cluster;
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::properties::Properties;
 use crate::runtime::until_signal;
@@ -43,14 +44,15 @@ pub(super) const EXAMPLES: &str = "Examples:
   ottla topic redrive dlq.jobs --confirm jobs --where 'key = alice' -n 1
   ottla topic redrive dlq.jobs --confirm jobs --skip 0:17
   ottla topic redrive payments.dead --to payments   # for dead letters that name no origin
+  ottla topic redrive __share_group_dead_letters --group workers --confirm jobs
 
 The origin comes from the headers that share groups, Kafka Connect, Kafka Streams and Spring write.
 Anyone who may write to the dead-letter topic can forge them, so you confirm each origin by name.
 
 A run ends at the end offsets that it finds at its start, and the next run continues there. Each
-combination of --to, --where and decoding options has its own progress, and needs --allow-repeats
-for records that a run with another combination may have written. A record that fails stops its
-partition. After a crash, the next run can write up to 100 records a second time.";
+combination of --to, --group, --where and decoding options has its own progress, and needs
+--allow-repeats for records that a run with another combination may have written. A record that
+fails stops its partition. After a crash, the next run can write up to 100 records a second time.";
 
 #[derive(Debug, clap::Args)]
 #[command(mut_arg("decode", |decode| {
@@ -63,6 +65,9 @@ pub(crate) struct Args {
     /// Write all records to this topic [default: each record's origin]
     #[arg(long, value_name = "TOPIC")]
     to: Option<String>,
+    /// Write only the dead letters of this share group; required for __share_group_dead_letters
+    #[arg(long, value_name = "GROUP", required_if_eq("topic", FALLBACK_TOPIC))]
+    group: Option<String>,
     /// Origin topics that the headers may name; may be repeated [default: ask on a terminal]
     #[arg(long, value_name = "TOPIC", value_delimiter = ',')]
     confirm: Vec<String>,
@@ -97,19 +102,44 @@ pub(crate) struct Args {
     decoding: DecodeArgs,
 }
 
+impl Args {
+    /// Whether the topic is shared by all groups. The broker hides its dead letters from users who may not read them.
+    fn is_fallback(&self) -> bool {
+        self.topic == FALLBACK_TOPIC
+    }
+}
+
+/// Fails unless the user sees every dead letter that the run selects. The progress would pass the hidden ones.
+async fn check_visibility(args: &Args, cluster: &mut Cluster) -> Outcome {
+    if args.confirm.is_empty() && !args.dry_run {
+        return Err(Failure::Usage(format!(
+            "{FALLBACK_TOPIC} needs --confirm with the topics to redrive; --dry-run lists them"
+        )));
+    }
+    dry_run::check_group(cluster, args.group.as_deref().unwrap_or_default(), Operation::Read)
+        .await?;
+    if args.confirm.is_empty() {
+        return Ok(());
+    }
+    dry_run::check_topics(cluster, &args.confirm, Operation::Read).await
+}
+
 pub(crate) async fn run(
     args: &Args,
     properties: &Properties,
     cluster: &mut Cluster,
     out: &mut Out,
 ) -> Outcome {
+    if args.is_fallback() {
+        check_visibility(args, cluster).await?;
+    }
     let schemas = args.decoding.load(properties, &cluster.target).await?;
     let mut selection = Selection::new(args, schemas.decoder())?;
     let mut progress = Progress::load(args, cluster).await?;
     let mut topics = Topics::new(args, cluster).await?;
     let mut repeats = Repeats::default();
     if !args.allow_repeats {
-        repeats = Repeats::load(&args.topic, &progress, cluster).await;
+        repeats = Repeats::load(args, &progress, cluster).await;
     }
     let routes = survey::routes(args, &progress, &mut selection, &mut repeats, cluster).await?;
     let check_repeats = || if routes.is_empty() { Ok(()) } else { repeats.check() };

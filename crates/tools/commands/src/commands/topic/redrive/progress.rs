@@ -1,6 +1,6 @@
 //! The offsets that a redrive has yet to handle. A consumer group without members stores where they start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -129,8 +129,14 @@ impl Progress {
     }
 }
 
+/// Whether a group may store the progress of a run that has selected some of the same dead letters.
+pub(super) fn may_overlap(group: &str, args: &Args) -> bool {
+    let hash = group.rsplit('-').next().unwrap_or_default();
+    is_group_of(group, &args.topic) && hash.starts_with(&share_group_digits(args))
+}
+
 /// Whether a group has the name of a progress group for `topic`, with any prefix.
-pub(super) fn is_group_of(group: &str, topic: &str) -> bool {
+fn is_group_of(group: &str, topic: &str) -> bool {
     group.rsplit_once('-').is_some_and(|(name, hash)| {
         name.ends_with(topic)
             && hash.len() == HASH_DIGITS
@@ -150,9 +156,25 @@ pub(super) fn warn_of_deleted(partition: &TopicPartition, offsets: i64) {
 fn group_name(args: &Args) -> String {
     let filter =
         args.filter.as_ref().map(|filter| format!("{}\n{}", args.decoding.summary(), filter.text));
-    let identity =
+    let mut identity =
         format!("{}\n{}", args.to.as_deref().unwrap_or_default(), filter.unwrap_or_default());
-    let mut hash = hex::encode(digest(&SHA256, identity.as_bytes()));
+    if let Some(group) = &args.group {
+        identity = format!("{group:?}\n{identity}");
+    }
+    if args.is_fallback() {
+        identity = format!("{:?}\n{identity}", BTreeSet::from_iter(&args.confirm));
+    }
+    let mut hash = share_group_digits(args) + &hex::encode(digest(&SHA256, identity.as_bytes()));
     hash.truncate(HASH_DIGITS);
     format!("{}{}-{hash}", args.group_prefix, args.topic)
+}
+
+/// Returns the first digits of the hash. In the internal topic, they tell the runs of different share groups apart.
+fn share_group_digits(args: &Args) -> String {
+    let Some(group) = args.group.as_ref().filter(|_| args.is_fallback()) else {
+        return String::new();
+    };
+    let mut digits = hex::encode(digest(&SHA256, group.as_bytes()));
+    digits.truncate(HASH_DIGITS / 2);
+    digits
 }

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::progress::{Progress, is_group_of};
+use super::Args;
+use super::progress::{Progress, may_overlap};
 use super::written::Written;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, failed};
@@ -36,16 +37,16 @@ struct Span {
 
 impl Repeats {
     /// Reads the topic's other progress groups, as far as the user may describe them.
-    pub(super) async fn load(topic: &str, progress: &Progress, cluster: &mut Cluster) -> Self {
+    pub(super) async fn load(args: &Args, progress: &Progress, cluster: &mut Cluster) -> Self {
         let mut repeats = Self::default();
-        repeats.failure = repeats.read_groups(topic, &progress.group, cluster).await.err();
+        repeats.failure = repeats.read_groups(args, &progress.group, cluster).await.err();
         repeats
     }
 
-    async fn read_groups(&mut self, topic: &str, own: &str, cluster: &mut Cluster) -> Outcome {
+    async fn read_groups(&mut self, args: &Args, own: &str, cluster: &mut Cluster) -> Outcome {
         let listing = cluster.list_available_groups().await?;
         for group in listing.groups.iter().map(|listed| &*listed.group_id) {
-            if group == own || !is_group_of(group, topic) {
+            if group == own || !may_overlap(group, args) {
                 continue;
             }
             let offsets = match cluster.list_consumer_group_offsets(group).await {

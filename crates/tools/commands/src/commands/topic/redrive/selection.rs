@@ -1,4 +1,4 @@
-//! Decides which dead letters a run writes: `--where` and `--skip`.
+//! Decides which dead letters a run writes: `--group`, `--where` and `--skip`.
 
 use std::ops::{Range, RangeInclusive};
 use std::str::FromStr;
@@ -68,6 +68,16 @@ impl FromStr for Skip {
     }
 }
 
+/// Whether a dead letter belongs to `--group`. In the internal topic, `--confirm` also selects the origins.
+fn is_in_scope(args: &Args, origin: Option<&Origin>) -> bool {
+    if args.group.is_none() {
+        return true;
+    }
+    let Some(origin) = origin else { return false };
+    let selects_origins = args.is_fallback() && !args.confirm.is_empty();
+    origin.group == args.group && (!selects_origins || args.confirm.contains(&origin.topic))
+}
+
 impl Skip {
     fn contains(&self, partition: i32, offset: i64) -> bool {
         self.partition == partition && self.offsets.contains(&offset)
@@ -93,6 +103,9 @@ impl<'a> Selection<'a> {
         }
         let origin = letter::origin(letter);
         let known = origin.as_ref().ok().and_then(Option::as_ref);
+        if origin.is_ok() && !is_in_scope(self.args, known) {
+            return Ok(Choice::Unmatched);
+        }
         if let Some(origin) = known
             && origin.offset.is_some()
             && self.needs_original(letter, origin.writer)

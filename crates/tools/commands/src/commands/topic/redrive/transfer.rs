@@ -162,7 +162,9 @@ impl Transfer<'_> {
         let end = stop.as_ref().map_or(i64::MAX, |stop| stop.offset);
         for (offset, fate) in fates.into_iter().filter(|(offset, _)| *offset < end) {
             if matches!(fate, Fate::Written(_)) {
-                self.progress.add_written(partition, offset, *last_handled);
+                // An offset that the internal topic has omitted may hold a hidden dead letter.
+                let previous = if self.args.is_fallback() { offset - 1 } else { *last_handled };
+                self.progress.add_written(partition, offset, previous);
             }
             *last_handled = offset;
             self.report.count(partition, offset, &fate);
