@@ -7,13 +7,15 @@ from pathlib import Path
 
 from harness.cluster import Cluster
 
+LIKE_KAFKA = {"ottla.group.share.retry.backoff.ms": "0", "ottla.group.share.dead.letters.fallback.enable": "false"}
+
 
 def main() -> None:
     kind, setup, logs = sys.argv[1], json.loads(sys.argv[2]), Path(sys.argv[3])
     # Kafka restarts often here, and its optimizing compiler would use most of the CPU.
     os.environ["JAVA_TOOL_OPTIONS"] = "-XX:TieredStopAtLevel=1"
     os.environ.setdefault("INTEGRATION_LOG_LEVEL", "warn")
-    cluster = Cluster([kind] * setup["nodes"], (), setup["settings"])
+    cluster = Cluster([kind] * setup["nodes"], (), setup["settings"] | (LIKE_KAFKA if kind == "ottla" else {}))
     for node in cluster.nodes:
         node.features = setup["features"]
         node.settings = {"log.dirs": ",".join(f"{node.data}-{number}" for number in range(setup["disks"])), "broker.rack": f"r{node.id}"}

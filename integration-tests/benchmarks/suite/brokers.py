@@ -45,6 +45,8 @@ DEFAULTS = {
     "transaction.state.log.num.partitions": "50",
     "group.initial.rebalance.delay.ms": "3000",
 }
+# By default a single Ottla node syncs before it acknowledges, and Kafka does not. A workload that syncs sets flush.messages=1 on both.
+UNSYNCED = {"log.flush.interval.messages": str(2**63 - 1)}
 # The files of a deleted topic must be gone before the next measurement starts.
 PROMPT_DELETION = {
     "ottla": {"log.segment.delete.delay.ms": "200"},
@@ -69,6 +71,8 @@ class Deployment(Cluster):
     def __init__(self, kind: str, size: int, overrides: Mapping[str, str]) -> None:
         replicas, system = str(min(2, size)), "ottla" if kind == OLD else kind
         settings = {**DEFAULTS, **PROMPT_DELETION[system], "min.insync.replicas": replicas, "transaction.state.log.min.isr": replicas}
+        if size == 1:
+            settings |= UNSYNCED
         super().__init__([system] * size, [], {**settings, **(PACKAGED | TUNED if kind == "kafka" else {}), **overrides})
         self.kind, self.tls_address = kind, ""
         self.link: Link | None = None

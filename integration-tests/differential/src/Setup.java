@@ -17,6 +17,8 @@ final class Setup {
         log.segment.delete.delay.ms=5000
         log.index.size.max.bytes=65536
         auto.leader.rebalance.enable=false
+        default.replication.factor=1
+        min.insync.replicas=1
         broker.heartbeat.interval.ms=500
         replica.fetch.backoff.ms=50
         replica.fetch.wait.max.ms=100

@@ -31,6 +31,8 @@ enum Tolerance {
         && (d.kafka().asText().replace(" ", "").equalsIgnoreCase(d.ottla().asText())
             || d.kafka().asText().matches(" ?[-+.e\\d]+ ?") && d.kafka().asDouble() == d.ottla().asDouble()
             || d.are("delete,delete", "delete") || d.in("[retention.ms]") && d.are("-3600000", "-1"))),
+    OWN_GROUP_SETTINGS("Ottla's own settings of a group", false, (d, run) -> d.step().is("DescribeConfigs") && d.kafka().isMissingNode()
+        && d.in("[ottla.share.dead.letters.fallback.enable]", "[ottla.share.retry.backoff.ms]")),
     OVERRIDDEN_SYNONYM("Static `log.retention.hours` or `log.roll.hours` under a dynamic value in milliseconds", false, (d, run) ->
         d.in("[log.retention.hours]", "[log.roll.hours]") && d.in("value") && d.are("168", ".*")
             && run.steps.stream().anyMatch(step -> step.isShared() && step.body().toString().matches(".*log.(retention|roll).ms.*"))),

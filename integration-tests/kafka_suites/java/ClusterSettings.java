@@ -16,6 +16,13 @@ final class ClusterSettings {
     /** The highest stable metadata.version of Kafka 4.4.0. Tests default to the unstable level above it. */
     private static final short METADATA_VERSION_MAX = 33;
     private static final Pattern ANY_PORT = Pattern.compile("(\\w+)://([^:,]*):0");
+    /** Kafka's tests expect these values, where Ottla has safer defaults. */
+    private static final Map<String, Object> KAFKA_DEFAULTS = Map.of(
+        "default.replication.factor", 1,
+        "min.insync.replicas", 1,
+        "log.flush.interval.messages", Long.MAX_VALUE,
+        "ottla.group.share.retry.backoff.ms", 0,
+        "ottla.group.share.dead.letters.fallback.enable", false);
     /** The JVM has its own network namespace, so every port below the ephemeral range is free. */
     private static final AtomicInteger NEXT_PORT = new AtomicInteger(10_000);
 
@@ -105,6 +112,9 @@ final class ClusterSettings {
         String controller = nodes.controllerListenerName().value();
         Map<String, Object> settings = new HashMap<>(tls);
         settings.put("ottla.admin.listener", "");
+        if (!NodeProcess.IS_KAFKA) {
+            settings.putAll(KAFKA_DEFAULTS);
+        }
         settings.put("log.cleaner.dedupe.buffer.size", 2 << 20);
         // Streams' tests produce timestamps of 1970. On a slow machine, the first retention check would delete their records.
         if ("streams".equals(System.getenv("SUITE")) && !shared.containsKey("log.retention.check.interval.ms")) {
