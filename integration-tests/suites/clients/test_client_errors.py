@@ -34,7 +34,7 @@ SHARED_WITH_KAFKA = {
     "behind-min-isr": KAFKAJS_WITHOUT_KEYS,
     "behind-a-batch-that-is-given-up": cells(CLIENTS, ["failed"]) | cells(["KafkaJS"], MISPLACED),
     "behind-a-full-disk": cells(["KafkaJS"], MISPLACED),
-    "late-abort": cells(["KafkaJS"], CANNOT_CONTINUE) | cells(["kafka-python"], ["lost", *CANNOT_CONTINUE]),
+    "late-abort": cells(["KafkaJS"], CANNOT_CONTINUE),
     "blocked-markers": cells(["KafkaJS"], MISPLACED),
     "unreplicated-commit": cells(["KafkaJS", "kafka-python"], CANNOT_CONTINUE),
     "unreadable-segment": cells(["Sarama"], ["failed"], ["consumer"]),

@@ -30,6 +30,8 @@ CONCURRENT_TRANSACTIONS = 51
 # The resource types and the operation of IncrementalAlterConfigs.
 TOPIC, BROKER, SET = 2, 4, 0
 SETTINGS = {
+    # Several situations stop one of two replicas, and expect Kafka's default.
+    "min.insync.replicas": "1",
     "auto.leader.rebalance.enable": "false",
     "offsets.topic.num.partitions": 1,
     "transaction.state.log.num.partitions": 1,
