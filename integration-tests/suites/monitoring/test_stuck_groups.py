@@ -53,7 +53,7 @@ def causes(node, group):
 def groups(node):
     """Each group has its topic's name. Returns when the group `poisoned` has been stuck for a minute."""
     topics = {name: create_topic(node.address, name, 2) for name in ("slow", "marked", "idle", "poisoned", "outpaced", "busy", "blocked")}
-    produce(node.address, topics["slow"], [{"value": b"ok", "partition": 0}] * 1000)
+    produce(node.address, topics["slow"], [{"value": b"ok", "partition": 0}] * 20_000)
     produce(node.address, topics["idle"], [{"value": b"ok", "partition": 0}])
     producer = Producer({"bootstrap.servers": node.address, "transactional.id": "marker"})
     producer.init_transactions(30)
@@ -72,7 +72,8 @@ def groups(node):
             blocker.commit_transaction(30)
     stop = Event()
     with ThreadPoolExecutor(len(topics) + 1) as pool:
-        members = [pool.submit(consume, node, topic, stop, name in ("slow", "outpaced")) for name, topic in topics.items()]
+        intervals = {"slow": 0.02, "outpaced": 1.0}
+        members = [pool.submit(consume, node, topic, stop, intervals.get(name, 0.0)) for name, topic in topics.items()]
         members.append(pool.submit(write_steadily, node, [topics[name] for name in ("poisoned", "outpaced", "busy")], stop))
         try:
             for name in ("marked", "idle", "blocked"):
@@ -110,6 +111,10 @@ def test_progress_transaction_markers_and_a_new_record_are_not_a_stuck_group(nod
     for name, want in (("slow", ["backlog"]), ("marked", []), ("idle", [])):
         [group], _ = ottla(node.address, "group", "lag", groups[name])
         assert (group["lag"] > 0, [cause["cause"] for cause in group["causes"]]) == (True, want), name
+
+
+def test_a_commit_during_the_diagnosis_does_not_hide_the_cause(node, groups):
+    assert [[cause["cause"] for cause in causes(node, groups["slow"])] for _ in range(30)] == [["backlog"]] * 30
 
 
 def test_the_cli_and_the_console_name_the_same_causes(node, groups):

@@ -157,10 +157,8 @@ async fn add_transactions(cluster: &mut Cluster, all: &mut [Lagging<'_>]) -> Out
 async fn add_commits(cluster: &mut Cluster, group: &str, all: &mut [Lagging<'_>]) -> Outcome {
     let history = commit_history(cluster, group).await?;
     for lagging in &mut *all {
-        lagging.commits = lagging
-            .committed()
-            .and_then(|at| history.get(&(lagging.row.partition.clone(), at)))
-            .copied();
+        // A member may have committed since the lag was read. Its rate still holds.
+        lagging.commits = history.get(&lagging.row.partition).copied();
     }
     let unchanged = all.iter_mut().filter(|it| it.is_unchanged() && !it.is_at_transaction());
     for lagging in unchanged.take(EXAMINED_MAX) {
@@ -181,7 +179,7 @@ async fn may_read(cluster: &mut Cluster, partition: &TopicPartition) -> Outcome<
 async fn commit_history(
     cluster: &mut Cluster,
     group: &str,
-) -> Outcome<BTreeMap<(TopicPartition, i64), Commits>> {
+) -> Outcome<BTreeMap<TopicPartition, Commits>> {
     let mut entry =
         OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() };
     OffsetAge::attach_empty(&mut entry.unknown_tagged_fields);
@@ -197,7 +195,7 @@ async fn commit_history(
             // The field has the rate in thousandths of an offset per second.
             let OffsetAge { age_ms, rate } = OffsetAge::read(&part.unknown_tagged_fields)?;
             Some((
-                (TopicPartition::new(&*topic.name, part.partition_index), part.committed_offset),
+                TopicPartition::new(&*topic.name, part.partition_index),
                 Commits { age_ms, rate: rate as f64 / 1000.0 },
             ))
         })
