@@ -254,6 +254,11 @@ pub fn formatted() -> MemDisk {
     formatted_with(&[DIR])
 }
 
+/// An empty disk that replaces the one of a broker, and therefore has another directory id.
+pub fn replacement_for(node_id: i32) -> MemDisk {
+    formatted_node((node_id, directory_of(node_id + 100)), None)
+}
+
 /// A disk that is formatted for one node of several.
 pub fn formatted_for(node_id: i32, is_controller: bool) -> MemDisk {
     let snapshot = bootstrap_snapshot(None);

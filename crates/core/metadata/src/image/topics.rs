@@ -112,6 +112,15 @@ impl PartitionImage {
         }
     }
 
+    /// The highest min ISR that applies. It omits the replicas that a reassignment is adding, until they are in the ISR
+    /// or the ELR. Kafka counts those too, and so rejects writes while it moves a single replica.
+    #[must_use]
+    pub fn min_isr_max(&self) -> usize {
+        let is_newcomer = |id: &&BrokerId| !self.isr.contains(id) && !self.elr.contains(id);
+        let newcomers = self.adding.iter().filter(is_newcomer).count();
+        self.replicas.len().saturating_sub(newcomers).max(1)
+    }
+
     /// The preferred leader, which is the first assigned replica.
     #[must_use]
     pub fn preferred_leader(&self) -> BrokerId {

@@ -19,20 +19,12 @@ pub struct LeaderState {
     pub me: BrokerId,
     /// All assigned replicas.
     pub replicas: Vec<BrokerId>,
-    /// The number of replicas that a reassignment is adding, and that are in neither the ISR nor the ELR.
-    pub newcomers: usize,
+    /// The highest min ISR that applies, whatever the topic's setting is.
+    pub min_isr_max: usize,
     /// The committed in-sync replicas.
     pub isr: BTreeSet<BrokerId>,
     /// The partition epoch, bumped by every partition change. An ISR proposal names the epoch it is based on.
     pub partition_epoch: i32,
-}
-
-impl LeaderState {
-    /// Returns the highest min ISR that applies. Kafka also counts the newcomers, and so rejects writes while it moves a
-    /// single replica.
-    pub(crate) fn min_isr_max(&self) -> usize {
-        self.replicas.len().saturating_sub(self.newcomers).max(1)
-    }
 }
 
 /// The position that a follower reports in a fetch.
@@ -222,7 +214,7 @@ impl Leader {
     pub(crate) fn stalled(&mut self, id: BrokerId, min_isr: usize) {
         let isr = &self.state.isr;
         let others = isr.iter().filter(|other| **other != id && !self.is_stalled(**other)).count();
-        let is_needed = isr.contains(&id) && others < min_isr.min(self.state.min_isr_max());
+        let is_needed = isr.contains(&id) && others < min_isr.min(self.state.min_isr_max);
         if let Some(progress) = self.followers.get_mut(&id) {
             progress.is_stalled = !is_needed;
             progress.may_join = false;
@@ -267,7 +259,7 @@ impl Leader {
     /// Whether the ISR has at least `min_isr` members, or all established replicas if there are fewer.
     #[must_use]
     pub(crate) fn has_quorum(&self, min_isr: usize) -> bool {
-        self.state.isr.len() >= min_isr.min(self.state.min_isr_max())
+        self.state.isr.len() >= min_isr.min(self.state.min_isr_max)
     }
 
     /// Computes the new high watermark: the smallest log end offset among the leader, the maximal ISR and the

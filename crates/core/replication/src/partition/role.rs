@@ -34,11 +34,10 @@ impl Replicas {
 }
 
 fn leader_state(partition: &PartitionImage, me: BrokerId) -> LeaderState {
-    let is_newcomer = |id: &&_| !partition.isr.contains(*id) && !partition.elr.contains(*id);
     LeaderState {
         me,
         replicas: partition.replicas.to_vec(),
-        newcomers: partition.adding.iter().filter(is_newcomer).count(),
+        min_isr_max: partition.min_isr_max(),
         isr: partition.isr.iter().copied().collect(),
         partition_epoch: partition.partition_epoch,
     }
@@ -61,7 +60,7 @@ impl Partition {
             let waited_for_sync = state.waits_for_sync();
             // The election may complete a reassignment that removes the former leader.
             let is_or_was_replicated = assigned > 1 || state.replicas.assigned > 1;
-            state.replicas = Replicas { assigned, in_sync, min_isr_max: replicas.min_isr_max() };
+            state.replicas = Replicas { assigned, in_sync, min_isr_max: replicas.min_isr_max };
             if (had_min_isr && !state.has_min_isr()) || (waited_for_sync && !state.waits_for_sync())
             {
                 // A transaction marker fails now instead of waiting for a commit, or `acks=1` needs no fsync.

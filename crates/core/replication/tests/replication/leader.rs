@@ -20,7 +20,7 @@ fn state(isr: &[i32], partition_epoch: i32) -> LeaderState {
     LeaderState {
         me: BrokerId(1),
         replicas: ids(&[1, 2, 3]),
-        newcomers: 0,
+        min_isr_max: 3,
         isr: ids(isr).into_iter().collect(),
         partition_epoch,
     }

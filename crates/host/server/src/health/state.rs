@@ -119,7 +119,7 @@ fn of_image(image: &Image, default_min_isr: usize) -> ClusterState {
                 leader: leader.map_or(-1, |leader| leader.0),
                 replicas: part.replicas.iter().map(|id| id.0).collect(),
                 isr: part.isr.iter().map(|id| id.0).collect(),
-                min_isr: min_isr.min(part.replicas.len()),
+                min_isr: min_isr.min(part.min_isr_max()),
                 missing,
             });
         }

@@ -143,7 +143,7 @@ impl<'a> Row<'a> {
             in_sync,
             // Replicas that a reassignment is adding do not make the partition under-replicated.
             is_under_replicated: in_sync + partition.adding.len() < replicas,
-            min_isr: min_isr.min(replicas),
+            min_isr: min_isr.min(partition.min_isr_max()),
             offsets,
             ..offline
         }

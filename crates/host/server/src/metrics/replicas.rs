@@ -78,7 +78,7 @@ fn count(broker: &Broker, image: &Image) -> Counts {
 impl Counts {
     fn add_led(&mut self, partition: &PartitionImage, min_isr: i32) {
         let (in_sync, all) = (partition.isr.len(), partition.replicas.len());
-        let min_isr = usize::try_from(min_isr).unwrap_or(1).min(all);
+        let min_isr = usize::try_from(min_isr).unwrap_or(1).min(partition.min_isr_max());
         self.led += 1;
         // Replicas that a reassignment is adding do not make the partition under-replicated.
         self.under_replicated += usize::from(in_sync < all - partition.adding.len());

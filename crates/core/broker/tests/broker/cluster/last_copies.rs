@@ -129,3 +129,17 @@ fn a_removed_replica_stays_until_a_remaining_one_has_shown_that_it_is_alive() {
     cluster.until(|cluster| cluster.directories(2, "t").is_empty(), "rid of the replica");
     assert_eq!(cluster.issues(2, KEPT), [""; 0]);
 }
+
+#[test]
+fn a_removed_replica_outlasts_a_leader_with_a_new_disk_and_its_own_restart() {
+    let mut cluster = after_a_move_to_a_dead_broker();
+    cluster.configure((2, "t"), &[("unclean.leader.election.enable", "true")]);
+    cluster.disks[2] = ottla_test_node::node::replacement_for(3);
+    cluster.start_node(3);
+    cluster.until(|cluster| cluster.leader("t") == 3, "led by the empty replica");
+    cluster.cut_power(2);
+    cluster.start_node(2);
+    cluster.run_for(60_000);
+    assert!(has_file_with(&cluster, 2, "acknowledged"));
+    assert_eq!(cluster.issues(2, KEPT).len(), 1);
+}

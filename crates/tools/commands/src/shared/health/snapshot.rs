@@ -15,7 +15,7 @@ use ottla_protocol::mirror;
 use super::diagnose::explain;
 use super::maintenance::Cordon;
 use crate::client::admin::health::voter_progress;
-use crate::client::{Address, Cluster, Target};
+use crate::client::{Address, Cluster, Target, TopicPartition};
 use crate::failure::{Failure, Outcome};
 use crate::shared::requests::is_transient;
 
@@ -163,6 +163,21 @@ fn is_confirmed(quorum: &Quorum, before: &[VoterProgress], now: &[VoterProgress]
     !now.iter().any(is_doubtful)
 }
 
+/// A leader does not wait for the replicas that a reassignment is adding. If the reassignments are unknown, the min ISR
+/// stays, which errs towards a warning.
+async fn omit_newcomers_from_min_isr(cluster: &mut Cluster, partitions: &mut [Partition]) {
+    let target = cluster.target.clone();
+    let Ok(moves) = briefly(&target, cluster.list_partition_reassignments()).await else {
+        return cluster.disconnect();
+    };
+    for part in partitions {
+        let name = TopicPartition::new(&*part.name.topic, part.name.partition);
+        let Some(moving) = moves.get(&name) else { continue };
+        let is_established = |id: &&i32| part.isr.contains(id) || !moving.adding.contains(id);
+        part.min_isr = part.min_isr.min(part.replicas.iter().filter(is_established).count());
+    }
+}
+
 /// The brokers and partitions in a broker's metadata, and the number of mirror topics.
 async fn metadata(cluster: &mut Cluster) -> Outcome<(ClusterState, usize)> {
     let topics = cluster.all_topics().await?;
@@ -182,6 +197,9 @@ async fn metadata(cluster: &mut Cluster) -> Outcome<(ClusterState, usize)> {
             isr: part.isr_nodes,
             missing: Vec::new(),
         }));
+    }
+    if state.partitions.iter().any(|part| part.isr.len() < part.min_isr) {
+        omit_newcomers_from_min_isr(cluster, &mut state.partitions).await;
     }
     let assigned = state.partitions.iter().flat_map(|part| &part.replicas).copied();
     let fenced = cluster.list_fenced_brokers().await?;
