@@ -13,7 +13,7 @@ services:
         PROFILE: ${OTTLA_PROFILE:-optimized}
         SOURCE_COMMIT: ${SOURCE_COMMIT:-}
     ports:
-      - "9092:9092"
+      - "127.0.0.1:9092:9092"
       # The console. The log has its login link.
       - "127.0.0.1:9644:9644"
     environment:
@@ -33,7 +33,7 @@ services:
   ui:
     image: provectuslabs/kafka-ui:v0.7.2
     ports:
-      - "8080:8080"
+      - "127.0.0.1:8080:8080"
     environment:
       KAFKA_CLUSTERS_0_NAME: ottla
       KAFKA_CLUSTERS_0_BOOTSTRAPSERVERS: kafka:29092
@@ -49,7 +49,7 @@ services:
   grafana:
     image: grafana/grafana:12.1.0
     ports:
-      - "3000:3000"
+      - "127.0.0.1:3000:3000"
     environment:
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /dashboards/ottla.json

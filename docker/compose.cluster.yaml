@@ -47,7 +47,7 @@ services:
         PROFILE: ${OTTLA_PROFILE:-optimized}
         SOURCE_COMMIT: ${SOURCE_COMMIT:-}
     ports:
-      - "9092:9092"
+      - "127.0.0.1:9092:9092"
       - "127.0.0.1:9644:9644"
     environment:
       <<: *environment
@@ -60,7 +60,7 @@ services:
   node2:
     <<: *node
     ports:
-      - "9093:9092"
+      - "127.0.0.1:9093:9092"
       - "127.0.0.1:9645:9645"
     environment:
       <<: *environment
@@ -73,7 +73,7 @@ services:
   node3:
     <<: *node
     ports:
-      - "9094:9092"
+      - "127.0.0.1:9094:9092"
       - "127.0.0.1:9646:9646"
     environment:
       <<: *environment

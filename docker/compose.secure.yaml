@@ -92,7 +92,7 @@ services:
   node1:
     <<: *node
     ports:
-      - "9092:9092"
+      - "127.0.0.1:9092:9092"
       - "127.0.0.1:9644:9644"
     environment:
       <<: *environment
@@ -107,7 +107,7 @@ services:
   node2:
     <<: *node
     ports:
-      - "9093:9092"
+      - "127.0.0.1:9093:9092"
       - "127.0.0.1:9645:9645"
     environment:
       <<: *environment
@@ -122,7 +122,7 @@ services:
   node3:
     <<: *node
     ports:
-      - "9094:9092"
+      - "127.0.0.1:9094:9092"
       - "127.0.0.1:9646:9646"
     environment:
       <<: *environment

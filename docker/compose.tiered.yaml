@@ -16,7 +16,7 @@ services:
         PROFILE: ${OTTLA_PROFILE:-optimized}
         SOURCE_COMMIT: ${SOURCE_COMMIT:-}
     ports:
-      - "9092:9092"
+      - "127.0.0.1:9092:9092"
       # The console. The log has its login link.
       - "127.0.0.1:9644:9644"
     environment:

@@ -15,8 +15,12 @@ spec:
   ingress:
     - ports:
         - port: 9092
+      from:
+        - podSelector: {}
     - ports:
         - port: 9644
+      from:
+        - podSelector: {}
     # The pods of `helm test` and of the provisioning hook.
     - ports:
         - port: 9092

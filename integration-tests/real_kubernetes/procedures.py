@@ -99,6 +99,8 @@ def upgrade_from_the_last_release(release: Release) -> None:
     old_chart = release.node.directory / "released" / "packaging" / "helm" / "ottla"
     release.type([f"helm install kafka {old_chart} --set-string image.tag={RELEASED_TAG} --wait",
                   f"helm upgrade kafka {old_chart} --reuse-values --set controllers.bootstrap=false"])
+    # The changelog's upgrade step. Only the new chart knows the value, so it goes with the first upgrade.
+    release.run(f"helm upgrade kafka $CHART --reuse-values --set networkPolicy.allow=all --set-string image.tag={RELEASED_TAG} --wait")
     with release.load(), release.at_most_one_pod_down():
         release.follow("Updates")
         release.run("helm test kafka --logs")

@@ -6,3 +6,5 @@ controllers:
   quorum: static
 serviceAccount:
   create: false
+networkPolicy:
+  allow: namespace

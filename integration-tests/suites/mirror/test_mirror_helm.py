@@ -61,7 +61,8 @@ def test_the_pod_mirrors_with_a_token_file_and_takes_new_options(cluster, source
 
         arguments = [*words, *access, "--metrics=0.0.0.0:9645"]
         release.values_file.write_text(json.dumps({
-            "brokers": {"replicas": 1}, "controllers": {"replicas": 1}, "sasl": {"enabled": True, "secretName": "ottla-users"},
+            "brokers": {"replicas": 1}, "controllers": {"replicas": 1},
+            "sasl": {"enabled": True, "secretName": "ottla-users", "nodesUseAdmin": True},
             "mirror": {"enabled": True, "secretName": "ottla-mirror", "args": arguments}}))
         release.helm(command)
         return cluster.until("the mirror's pod", new_pod)

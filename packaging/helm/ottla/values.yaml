@@ -104,8 +104,9 @@ sasl:
   # A Secret with admin-password, the initial password of the super user `admin`.
   secretName: ""
   # Without TLS: the key of that Secret with the password of the nodes' own user, `ottla-node`. Set it for a new cluster.
-  # If it is empty, nodes authenticate as `admin`, whose initial password then stays valid on their ports.
   nodePasswordKey: ""
+  # Without TLS, for an existing cluster without that key: nodes authenticate as `admin`, whose initial password stays valid on their ports.
+  nodesUseAdmin: false
   mechanisms: [SCRAM-SHA-512]
 
 # More super users, such as User:CN=operator.
@@ -194,7 +195,10 @@ provisioning:
 # Only the cluster's pods reach the controller and internal ports. The external listener is open to all.
 networkPolicy:
   enabled: true
-  # NetworkPolicy peers that may reach the client port, and the admin port with metrics and the console. Empty: all.
+  # Who may reach the client port and the admin port, which has the metrics and the console: the pods of this `namespace`, or `all`.
+  # Without authentication, choose one of them, or set clientsFrom. Empty: all, on a port without a list below.
+  allow: ""
+  # NetworkPolicy peers that may reach the client port, and the admin port. With `allow: namespace`, they are admitted in addition.
   clientsFrom: []
   adminFrom: []
 

@@ -10,8 +10,19 @@ use crate::secrets::Provided;
 use crate::value::{Value, trim};
 
 /// Settings that are read although Kafka does not declare them as broker keys.
-const UNDECLARED: [&str; 3] =
+pub(crate) const UNDECLARED: [&str; 3] =
     ["super.users", "allow.everyone.if.no.acl.found", "sasl.oauthbearer.header.urlencode"];
+
+/// The throttles of reassignments. They are only dynamic, and Kafka does not declare them as broker keys.
+pub const THROTTLES: [&str; 3] = [
+    "leader.replication.throttled.rate",
+    "follower.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+
+/// The state that Ottla keeps among the dynamic settings, and that an operator may have to correct.
+const CLUSTER_STATE: [&str; 3] =
+    [crate::REMOTE_STORAGE_ID, "ottla.remote.storage.kept.until", crate::SCHEMA_TOPICS_IN_USE];
 
 /// Keys whose values are paths.
 const PATHS: [&str; 4] = ["log.dirs", "log.dir", "metadata.log.dir", "ottla.remote.storage.url"];
@@ -107,12 +118,32 @@ impl BrokerConfig {
 /// Suggests the key of `kind` that is closest to an unknown name, if the name looks like a typo of it.
 pub(crate) fn did_you_mean(kind: Kind, name: &str) -> Option<String> {
     let meant = plain(name);
-    // A typo has about one wrong character in five at most.
-    let allowed = (meant.len() / 5).clamp(1, 3);
     let names = kind.keys().filter(|row| !row.internal).map(|row| row.name);
-    let distances = names.map(|known| (known, strsim::damerau_levenshtein(&meant, known)));
+    typo_of(&meant, names).map(|nearest| format!("Did you mean {nearest}?"))
+}
+
+/// Returns the closest of the `known` names, if `name` looks like a typo of it.
+pub(crate) fn typo_of<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    // A typo has about one wrong character in five at most.
+    let allowed = (name.len() / 5).clamp(1, 3);
+    let distances = known.map(|known| (known, strsim::damerau_levenshtein(name, known)));
     let (nearest, distance) = distances.min_by_key(|(_, distance)| *distance)?;
-    (distance <= allowed).then(|| format!("Did you mean {nearest}?"))
+    (distance <= allowed).then_some(nearest)
+}
+
+/// Says why a dynamic broker setting with this name would have no effect, although brokers store it.
+#[must_use]
+pub fn dynamic_key_problem(name: &str) -> Option<String> {
+    if find_broker(name).is_some() || THROTTLES.contains(&name) || CLUSTER_STATE.contains(&name) {
+        return None;
+    }
+    if is_known(name) {
+        return Some(format!(
+            "{name} cannot be changed dynamically: edit the configuration file, and restart the node"
+        ));
+    }
+    let advice = advice(name).map_or_else(String::new, |advice| format!(". {advice}"));
+    Some(format!("{name} is not a broker configuration key{advice}"))
 }
 
 /// What to do about a name that is no key of a broker.
@@ -128,7 +159,7 @@ pub(crate) fn advice(name: &str) -> Option<String> {
 
 /// Spells a name as a property: `KAFKA_NUM_PARTITIONS` becomes `num.partitions`. A name longer than any key is
 /// truncated, because the time of the search for a similar key grows with its length.
-fn plain(name: &str) -> String {
+pub(crate) fn plain(name: &str) -> String {
     const CHARS_MAX: usize = 100;
     let plain: String = name.chars().take(CHARS_MAX).collect();
     let plain = plain.to_ascii_lowercase().replace(['_', '-'], ".");

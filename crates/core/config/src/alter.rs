@@ -438,11 +438,7 @@ fn check_connections(
 /// Rejects a new throttle rate that is negative or no number. These keys have no row, because they
 /// are only dynamic.
 fn check_throttles(before: &Settings, after: &Settings) -> Result<(), AlterError> {
-    for name in [
-        "leader.replication.throttled.rate",
-        "follower.replication.throttled.rate",
-        "replica.alter.log.dirs.io.max.bytes.per.second",
-    ] {
+    for name in crate::THROTTLES {
         if let Some(text) = after.get(name)
             && before.get(name) != Some(text)
             && !text.trim().parse().is_ok_and(|rate: f64| rate.is_finite() && rate >= 0.0)

@@ -14,7 +14,7 @@ use crate::providers::{self, Host};
 use crate::remote_storage::{self, PluginNames};
 use crate::secrets::{self, Provided};
 use crate::value::{Value, trim};
-use crate::{advice, checks, classes, lint, topic_limits};
+use crate::{advice, checks, classes, lint, protection, topic_limits};
 
 /// What a node without configuration file runs with: one broker and controller on this machine, as
 /// in the `server.properties` Kafka is packaged with. The data directory is the caller's choice, and the sizes of
@@ -85,6 +85,7 @@ pub struct BrokerConfig {
     rejected: Settings,
     /// The replication quotas of leaders and followers. They have no row, and every replica fetch reads them.
     replication_rates: [Option<f64>; 2],
+    unsafe_settings: Settings,
 }
 
 /// A configuration file with a set of dynamic settings.
@@ -149,7 +150,8 @@ impl BrokerConfig {
         match Self::new(settings) {
             Ok(config) => {
                 warnings.extend(lint::warnings(&config));
-                Ok((Self { provided, ..config }, warnings))
+                let unsafe_settings = protection::unsafe_settings(&config);
+                Ok((Self { provided, unsafe_settings, ..config }, warnings))
             }
             Err(error) => Err(provided.redact_error(error)),
         }
@@ -189,6 +191,7 @@ impl BrokerConfig {
             network,
             provided: Provided::default(),
             rejected: Settings::new(),
+            unsafe_settings: Settings::new(),
         };
         checks::check(&config)?;
         Ok(config)
@@ -252,17 +255,35 @@ impl BrokerConfig {
                 Some(Warning::new(format!("the listeners are unchanged: {problem}")));
             self.network.clone()
         });
-        let (file, provided) = (self.file.clone(), self.provided.clone());
-        let (cluster, broker) = (use_cluster, use_broker);
-        let replication_rates = replication_rates(&merged);
-        let config =
-            Self { file, cluster, broker, values, network, provided, rejected, replication_rates };
+        let config = Self {
+            file: self.file.clone(),
+            cluster: use_cluster,
+            broker: use_broker,
+            values,
+            network,
+            provided: self.provided.clone(),
+            rejected,
+            replication_rates: replication_rates(&merged),
+            unsafe_settings: self.unsafe_settings.clone(),
+        };
         Overlay { config, warnings, listener_problem }
     }
 
     /// `leader.replication.throttled.rate` and `follower.replication.throttled.rate`, in bytes per second.
     pub const fn replication_rates(&self) -> [Option<f64>; 2] {
         self.replication_rates
+    }
+
+    /// The static settings that ask for protection but have no effect, each with its problem. A controller that has one
+    /// bootstraps no cluster.
+    pub const fn unsafe_settings(&self) -> &Settings {
+        &self.unsafe_settings
+    }
+
+    /// Adds unsafe settings that only the host can find, such as variables and JVM options.
+    pub fn add_unsafe_settings(&mut self, problems: impl IntoIterator<Item = (String, String)>) {
+        let redact = |(name, problem): (String, String)| (name, self.provided.redact(&problem));
+        self.unsafe_settings.extend(problems.into_iter().map(redact));
     }
 
     /// A message without the values that config providers supplied.
@@ -418,6 +439,39 @@ impl BrokerConfig {
     /// Listeners of the controller role, as bound.
     pub fn controller_listeners(&self) -> &[Listener] {
         &self.network.controller
+    }
+
+    /// Listeners of both roles, as bound.
+    pub fn listeners(&self) -> impl Iterator<Item = &Listener> {
+        self.network.broker.iter().chain(&self.network.controller)
+    }
+
+    /// The names in `listener.security.protocol.map`, which may be those of other nodes' listeners.
+    pub(crate) fn mapped_listeners(&self) -> Vec<&str> {
+        self.network.protocols.iter().map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// Whether the node enforces ACLs.
+    pub fn has_authorizer(&self) -> bool {
+        !self.get(keys::AUTHORIZER_CLASS_NAME).trim().is_empty()
+    }
+
+    /// Whether the listener rejects anonymous clients.
+    pub fn requires_authentication(&self, listener: &str) -> bool {
+        self.protocol(listener).is_some_and(SecurityProtocol::has_sasl)
+            || self.requires_certificate(listener)
+    }
+
+    /// Whether the listener requires a client certificate. As in Kafka, a SASL_SSL listener uses `ssl.client.auth`
+    /// only if it is set with the listener's prefix.
+    pub fn requires_certificate(&self, listener: &str) -> bool {
+        let value = match self.protocol(listener) {
+            Some(SecurityProtocol::Ssl) => self.listener_text(listener, "ssl.client.auth"),
+            Some(SecurityProtocol::SaslSsl) => self
+                .text(&format!("listener.name.{}.ssl.client.auth", listener.to_ascii_lowercase())),
+            _ => None,
+        };
+        value.is_some_and(|value| value.trim().eq_ignore_ascii_case("required"))
     }
 
     /// Whether the same sockets are listened on.

@@ -25,7 +25,8 @@ type BuiltIn = (&'static str, &'static str);
 
 const PACKAGE: &str = "org.apache.kafka.";
 
-const MECHANISMS: [&str; 5] = ["plain", "scram-sha-256", "scram-sha-512", "oauthbearer", "gssapi"];
+pub(crate) const MECHANISMS: [&str; 5] =
+    ["plain", "scram-sha-256", "scram-sha-512", "oauthbearer", "gssapi"];
 
 const SERVER_HANDLERS: &[BuiltIn] = &[
     ("plain", "common.security.plain.internals.PlainServerCallbackHandler"),

@@ -19,8 +19,10 @@ pub mod keys;
 mod lint;
 mod listener;
 mod log_level;
+mod near_miss;
 mod network;
 pub mod properties;
+mod protection;
 pub mod providers;
 mod quota;
 mod reference;
@@ -35,6 +37,7 @@ pub mod topic_limits;
 mod value;
 pub mod zookeeper;
 
+pub use advice::{THROTTLES, dynamic_key_problem};
 pub use alter::{
     BrokerLayer, Change, Delta, Operation, apply, apply_broker, apply_other_broker, for_new_topic,
     replace, validate,
@@ -56,13 +59,15 @@ pub use key::{Key, KeyType};
 pub use keys::Kind;
 pub use listener::{Listener, SecurityProtocol, Server, Voter};
 pub use log_level::log_directives;
+pub use near_miss::near_miss;
+pub use protection::ignored_listener_key;
 pub use quota::QuotaEntity;
 pub use reference::reference_markdown;
 pub use remote_storage::{
     AzureConfig, Backend, CustomMetadataFields, DEFAULT_REMOTE_DIRECTORY, GcsConfig,
     MetadataTopicConfig, RemoteStorageConfig, S3Config, Secret,
 };
-pub use safety::{Feature, refuse_unsafe};
+pub use safety::refuse_unsafe;
 pub use secrets::settings_of_file;
 pub use tiering::{
     REMOTE_LOG_METADATA_TOPIC, REMOTE_STORAGE_ID, RestoreState, Tiering, enables_tiering,

@@ -8,7 +8,7 @@ use crate::def::Support;
 use crate::error::Warning;
 use crate::group::assignor_name;
 use crate::keys::{self, find_broker};
-use crate::topic_limits;
+use crate::{protection, topic_limits};
 
 /// The keys, besides those of TLS and SASL, that a `listener.name.NAME.` prefix can override.
 const PER_LISTENER: [&str; 7] = [
@@ -26,7 +26,15 @@ pub(crate) fn warnings(config: &BrokerConfig) -> Vec<Warning> {
     let file = config.layer(Source::StaticBroker).into_iter().flatten();
     let overrides = file.filter_map(|(name, _)| ignored_override(name));
     let limits = topic_limits::warnings(config);
-    overrides.chain(assignors(config)).chain(values(config)).chain(limits).collect()
+    let others = assignors(config).chain(values(config)).chain(open_listeners(config));
+    overrides.chain(others).chain(limits).collect()
+}
+
+/// Warns of the listeners through which clients can bypass the authentication of another one.
+fn open_listeners(config: &BrokerConfig) -> impl Iterator<Item = Warning> {
+    let authenticates = config.listeners().any(|it| config.requires_authentication(&it.name));
+    let listeners = config.listeners().filter(move |_| authenticates);
+    listeners.filter_map(|listener| protection::open_listener(config, listener)).map(Warning::new)
 }
 
 /// Warns about a setting with a listener prefix that no listener reads.

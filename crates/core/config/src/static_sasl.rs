@@ -17,9 +17,7 @@ impl BrokerConfig {
         }
         let named = name.strip_prefix("listener.name.").and_then(|rest| rest.split('.').next());
         let listener = self
-            .broker_listeners()
-            .iter()
-            .chain(self.controller_listeners())
+            .listeners()
             .filter(|listener| matches!(listener.protocol, SaslPlaintext | SaslSsl))
             .find(|listener| named.is_none_or(|named| listener.name.eq_ignore_ascii_case(named)))?;
         Some(format!(

@@ -378,6 +378,17 @@ impl Controller {
         self.committed.image()
     }
 
+    /// Says why this controller must not activate: it would create a cluster, and its node has unsafe settings.
+    #[must_use]
+    pub fn bootstrap_refusal(&self) -> Option<String> {
+        let is_new_cluster = self.image().features().next().is_none();
+        let problems: Vec<&str> =
+            self.config().broker.unsafe_settings().values().map(String::as_str).collect();
+        (is_new_cluster && !problems.is_empty()).then(|| {
+            format!("refusing to create a cluster with unsafe settings: {}", problems.join(". "))
+        })
+    }
+
     /// Whether a snapshot of [`Controller::image`] may be taken now.
     #[must_use]
     pub fn can_snapshot(&self) -> bool {

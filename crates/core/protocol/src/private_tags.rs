@@ -6,7 +6,7 @@
 mod fields;
 
 pub use fields::{
-    EpochStarts, FenceDuplicates, LastBatch, MirrorLogStart, OffsetAge, OtherCredentials,
+    EpochStarts, FenceDuplicates, LastBatch, MirrorLogStart, NodeUser, OffsetAge, OtherCredentials,
     QueueStatus, RecordTimes, ReleasedEnd, RemoteStatus, SaslNodes, WaitingRecords,
 };
 
@@ -112,4 +112,6 @@ private_tags! {
     WALL_CLOCK = 20_321 in BrokerHeartbeat;
     /// See [`EpochStarts`].
     EPOCH_STARTS = 20_322 in ReadShareGroupState, WriteShareGroupState;
+    /// See [`NodeUser`].
+    NODE_USER = 20_323 in DescribeUserScramCredentials;
 }

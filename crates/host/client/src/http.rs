@@ -73,11 +73,12 @@ pub struct Endpoint {
 
 impl Endpoint {
     /// Creates an endpoint. As in Kafka, the TLS settings are the `ssl.*` options of the login module. If
-    /// they name no trust store, the system property `javax.net.ssl.trustStore` is used.
+    /// they name no trust store, librdkafka's `https.ca.*` settings of the `client` are used, and then the system property
+    /// `javax.net.ssl.trustStore`.
     ///
     /// # Errors
     /// The key store or trust store cannot be loaded.
-    pub fn new(url: &str, module: Option<&Module>) -> Result<Self, String> {
+    pub fn new(url: &str, module: Option<&Module>, client: &Properties) -> Result<Self, String> {
         let mut settings = Properties::default();
         let options = module.into_iter().flat_map(Module::options);
         // Drop the option that disables host name verification: Kafka always verifies the provider's name.
@@ -85,7 +86,19 @@ impl Endpoint {
             name.starts_with("ssl.") && *name != "ssl.endpoint.identification.algorithm"
         });
         settings.extend(options.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        if settings.first(&["ssl.truststore.location", "ssl.truststore.certificates"]).is_none() {
+        let trust_keys = [
+            "ssl.truststore.location",
+            "ssl.truststore.certificates",
+            "ssl.ca.location",
+            "ssl.ca.pem",
+        ];
+        if settings.first(&trust_keys).is_none() {
+            settings.extend(["location", "pem"].into_iter().filter_map(|form| {
+                let value = client.first(&[&format!("https.ca.{form}")])?;
+                Some((format!("ssl.ca.{form}"), value.to_owned()))
+            }));
+        }
+        if settings.first(&trust_keys).is_none() {
             let names = [("location", ""), ("password", "Password"), ("type", "Type")];
             settings.extend(names.into_iter().filter_map(|(setting, suffix)| {
                 let value = java::property(&format!("javax.net.ssl.trustStore{suffix}"))?;
@@ -95,8 +108,6 @@ impl Endpoint {
         // Decide before `SSL_CERT_FILE` is added: an agent without settings of its own reads that variable too.
         let has_own_tls =
             url.starts_with("https:") && settings.clone().into_iter().next().is_some();
-        let trust_keys =
-            ["ssl.truststore.location", "ssl.truststore.certificates", "ssl.ca.location"];
         if let (None, Ok(path)) = (settings.first(&trust_keys), std::env::var("SSL_CERT_FILE")) {
             settings.extend([("ssl.ca.location".to_owned(), path)]);
         }

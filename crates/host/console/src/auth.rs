@@ -4,7 +4,7 @@
 //! allows reads without a login if the request comes from this machine and not through a proxy. A local proxy
 //! may be undetectable, so records also require that the client process could read the node's files.
 //!
-//! A login takes a SASL username and password, or the token that a node without password authentication logs
+//! A login takes a SASL username and password, or the token that a node without password authentication creates
 //! at startup. Changes always need a login, and cross-origin changes are rejected.
 
 use std::net::{IpAddr, SocketAddr};
@@ -14,7 +14,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, Version, header};
 use ottla_broker::{ANONYMOUS, Broker, ForwardedClient, Listener};
 use ottla_config::{BrokerConfig, keys};
-use ottla_local::{Password, log_in, requires_authentication, requires_certificate, secret};
+use ottla_local::{AllowedHosts, Password, log_in, secret};
 use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::Credentials;
 use ottla_security::{Operation, Resource};
@@ -29,6 +29,9 @@ use crate::sessions::{EndedSession, Session, Sessions, key};
 /// Headers that show that a request came through a proxy.
 const FORWARDED: [&str; 6] =
     ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip"];
+
+/// The file in the metadata log directory that has the token of a node with authentication or an authorizer.
+pub const TOKEN_FILE: &str = "ottla-console-token";
 
 /// A rejected username is truncated to this many characters in logs.
 const USER_CHARS_MAX: usize = 256;
@@ -49,8 +52,7 @@ pub(crate) struct Authenticator {
     host: Arc<dyn Host>,
     /// The listeners at which a password alone authenticates a client, each with its mechanisms.
     listeners: Vec<LoginListener>,
-    /// The host names of this node that a Host header may have, besides IP addresses and `localhost`.
-    names: Vec<String>,
+    hosts: AllowedHosts,
     /// `ottla.admin.host.names`: the hosts of proxies, with their ports.
     proxies: Vec<String>,
     port: u16,
@@ -68,18 +70,18 @@ impl Authenticator {
         broker: &Arc<Broker>,
         host: Arc<dyn Host>,
         listeners: Vec<Arc<Listener>>,
-        names: Vec<String>,
+        hosts: AllowedHosts,
         port: u16,
     ) -> Self {
         let config = broker.config();
         let listeners = login_listeners(&config, listeners);
-        let mut all = config.broker_listeners().iter().chain(config.controller_listeners());
-        let authenticates = all.any(|listener| requires_authentication(&config, &listener.name));
+        let mut all = config.listeners();
+        let authenticates = all.any(|listener| config.requires_authentication(&listener.name));
         Self {
             token: listeners.is_empty().then(|| secret(broker)),
             is_protected: authenticates || broker.has_authorizer(),
             listeners,
-            names,
+            hosts,
             proxies: config.get(keys::OTTLA_ADMIN_HOST_NAMES).to_vec(),
             port,
             // Cookies are not scoped by port, and several nodes may share a host.
@@ -106,12 +108,7 @@ impl Authenticator {
     pub(crate) fn authenticate(&self, peer: SocketAddr, head: &Parts) -> Result<Caller, ApiError> {
         let headers = &head.headers;
         let host = header_text(headers, header::HOST.as_str()).unwrap_or_default();
-        if !self.is_allowed_host(host) {
-            return Err(ApiError::denied(format!(
-                "Host header {host} is not allowed; use an IP address, localhost or a host name \
-                 in advertised.listeners, or add the name to ottla.admin.host.names"
-            )));
-        }
+        self.hosts.check(host).map_err(ApiError::denied)?;
         if head.method != Method::GET && !is_same_origin(headers, host, &self.proxies) {
             return Err(ApiError::denied(
                 "cross-origin request rejected; behind a proxy, add the host and port of the \
@@ -149,6 +146,9 @@ impl Authenticator {
     /// Instructions for logging in, as part of a message.
     pub(crate) fn login_hint(&self) -> String {
         match self.token {
+            Some(_) if self.is_protected => format!(
+                "enter the token from the file {TOKEN_FILE} in the node's metadata log directory"
+            ),
             Some(_) => "open the console link that the node logged at startup".to_owned(),
             None => "log in with a SASL username and password".to_owned(),
         }
@@ -168,8 +168,7 @@ impl Authenticator {
         let identity =
             identity(self.broker.config().get(keys::OTTLA_ADMIN_TOKEN_PRINCIPAL), address);
         if self.token.as_deref().map(key) != Some(key(token)) {
-            let reason = "invalid token: it changes whenever the node starts; open the latest \
-                       link in the node's log";
+            let reason = "invalid token: it changes whenever the node starts; the node's log says where the latest one is";
             return Err(self.reject(&identity, reason));
         }
         Ok(self.open(Session::new(identity, None, self.broker.env().monotonic(), None)))
@@ -218,7 +217,7 @@ impl Authenticator {
             "invalid username or password"
         } else {
             "no client listener of this node supports password-only authentication; use the \
-                 link in the node's log"
+                 node's token"
         };
         Err(self.reject(&identity(&ottla_security::principal::user(&claimed), address), reason))
     }
@@ -262,17 +261,6 @@ impl Authenticator {
             self.report_end((identity, "the user logged out"));
         }
         format!("{}=; Path=/; HttpOnly; SameSite=Strict; Max-Age=0", self.cookie)
-    }
-
-    /// Whether a Host header is any IP address, `localhost`, a host name of this node or a configured proxy.
-    /// Rejecting other names prevents DNS rebinding.
-    fn is_allowed_host(&self, host: &str) -> bool {
-        let name = strip_port(host);
-        let bare = name.trim_start_matches('[').trim_end_matches(']');
-        bare.parse::<IpAddr>().is_ok()
-            || name.eq_ignore_ascii_case("localhost")
-            || self.names.iter().any(|own| own.eq_ignore_ascii_case(name))
-            || self.proxies.iter().any(|proxy| strip_port(proxy).eq_ignore_ascii_case(name))
     }
 }
 
@@ -343,7 +331,7 @@ fn login_listeners(config: &BrokerConfig, listeners: Vec<Arc<Listener>>) -> Vec<
     // A separate inter-broker listener is often firewalled, so the console must not expose its PLAIN passwords.
     // SCRAM users belong to the cluster, but must not bypass a client listener's certificate check.
     let hides_plain = sasl_clients().next().is_some();
-    let hides_scram = sasl_clients().any(|one| requires_certificate(config, &one.name));
+    let hides_scram = sasl_clients().any(|one| config.requires_certificate(&one.name));
     let is_hidden = |mechanism: Mechanism| {
         if mechanism == Mechanism::Plain { hides_plain } else { hides_scram }
     };
@@ -354,19 +342,11 @@ fn login_listeners(config: &BrokerConfig, listeners: Vec<Arc<Listener>>) -> Vec<
             .collect();
         // The console cannot check a client certificate, so it must not accept a password alone for a
         // listener that requires one.
-        if !mechanisms.is_empty() && !requires_certificate(config, &listener.name) {
+        if !mechanisms.is_empty() && !config.requires_certificate(&listener.name) {
             selected.push(LoginListener { listener, mechanisms });
         }
     }
     selected
-}
-
-/// The host name or address in a Host header.
-fn strip_port(host: &str) -> &str {
-    match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
-        _ => host,
-    }
 }
 
 /// Whether the Origin and Sec-Fetch-Site headers show that the request comes from the console's own page. A
@@ -430,17 +410,8 @@ mod tests {
             let map = format!("A:{protocol},PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT");
             let pairs = [("listener.security.protocol.map", &*map), setting];
             let (config, _) = BrokerConfig::load(None, &pairs).unwrap();
-            let found = (requires_certificate(&config, "A"), requires_authentication(&config, "A"));
+            let found = (config.requires_certificate("A"), config.requires_authentication("A"));
             assert_eq!(found, (certificate, authentication), "{protocol} {setting:?}");
-        }
-    }
-
-    #[test]
-    fn a_host_is_split_from_its_port() {
-        for (host, want) in
-            [("a:1", "a"), ("a", "a"), ("[::1]:9644", "[::1]"), ("[::1]", "[::1]"), ("", "")]
-        {
-            assert_eq!(strip_port(host), want, "{host}");
         }
     }
 }

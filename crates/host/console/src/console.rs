@@ -37,9 +37,9 @@ impl Console {
         broker: &Arc<Broker>,
         host: Arc<dyn Host>,
         listeners: Vec<Arc<Listener>>,
-        (names, port): (Vec<String>, u16),
+        (hosts, port): (ottla_local::AllowedHosts, u16),
     ) -> Arc<Self> {
-        let authenticator = Authenticator::new(broker, Arc::clone(&host), listeners, names, port);
+        let authenticator = Authenticator::new(broker, Arc::clone(&host), listeners, hosts, port);
         let config = broker.config();
         let url = config.get(keys::OTTLA_SCHEMA_REGISTRY_URL).trim();
         let login = config.get(keys::OTTLA_SCHEMA_REGISTRY_LOGIN);
@@ -65,6 +65,12 @@ impl Console {
     #[must_use]
     pub fn token(&self) -> Option<&str> {
         self.authenticator.token()
+    }
+
+    /// Whether the node authenticates clients or has an authorizer. Its log must then not have the token.
+    #[must_use]
+    pub fn is_protected(&self) -> bool {
+        self.authenticator.is_protected()
     }
 
     /// Whether the sender of a request may see the users, addresses and topics named in health issues. If the

@@ -35,6 +35,7 @@ mod transport;
 mod unsupported_peers;
 mod workers;
 
+pub use auth::TOKEN_FILE;
 pub use console::Console;
 pub use history::History;
 pub use process::Process;

@@ -4,13 +4,15 @@
 //!
 //! This crate is internal to Ottla, and its interface may change in any release.
 
+mod allowed_hosts;
 mod connection;
 mod deny;
 mod fair_semaphore;
 pub mod lag;
 mod login;
 
+pub use allowed_hosts::AllowedHosts;
 pub use connection::{LocalConnection, completion};
 pub use deny::is_denied;
 pub use fair_semaphore::{FairPermit, FairSemaphore};
-pub use login::{Password, log_in, requires_authentication, requires_certificate, secret};
+pub use login::{Password, log_in, secret};

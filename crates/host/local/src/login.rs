@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ottla_broker::{ANONYMOUS, Broker, ForwardedClient, Listener};
-use ottla_config::{BrokerConfig, SecurityProtocol};
 use ottla_metadata::{Image, ScramCredential};
 use ottla_security::login::{LoginRequests, Next};
 use ottla_security::sasl::client::Credentials;
@@ -88,24 +87,4 @@ pub async fn log_in(
 /// 256 random bits, in hexadecimal.
 pub fn secret(broker: &Broker) -> String {
     (0..4).map(|_| format!("{:016x}", broker.env().random())).collect()
-}
-
-/// Whether the listener rejects anonymous clients.
-pub fn requires_authentication(config: &BrokerConfig, listener: &str) -> bool {
-    use SecurityProtocol::{SaslPlaintext, SaslSsl};
-    matches!(config.protocol(listener), Some(SaslPlaintext | SaslSsl))
-        || requires_certificate(config, listener)
-}
-
-/// Whether the listener requires a client certificate. As in Kafka, a SASL_SSL listener uses
-/// `ssl.client.auth` only if it is set with the listener's prefix.
-pub fn requires_certificate(config: &BrokerConfig, listener: &str) -> bool {
-    let value = match config.protocol(listener) {
-        Some(SecurityProtocol::Ssl) => config.listener_text(listener, "ssl.client.auth"),
-        Some(SecurityProtocol::SaslSsl) => {
-            config.text(&format!("listener.name.{}.ssl.client.auth", listener.to_ascii_lowercase()))
-        }
-        _ => None,
-    };
-    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("required"))
 }

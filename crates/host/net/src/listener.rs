@@ -45,6 +45,8 @@ pub struct Settings {
 pub struct BoundListener {
     socket: std::net::TcpListener,
     local: SocketAddr,
+    /// The same port of `::1`; see [`Self::add_ipv6_loopback`].
+    ipv6_loopback: Option<std::net::TcpListener>,
 }
 
 impl Default for Settings {
@@ -95,10 +97,22 @@ impl BoundListener {
         self.local
     }
 
-    /// The socket, listening and non-blocking.
-    #[must_use]
-    pub fn into_std(self) -> std::net::TcpListener {
-        self.socket
+    /// Also listens on `::1`, to which clients may resolve `localhost`. Does nothing on a machine without that address.
+    ///
+    /// # Errors
+    /// Another process uses the port there.
+    pub fn add_ipv6_loopback(&mut self, settings: &Settings) -> io::Result<()> {
+        match Self::bind_one((Ipv6Addr::LOCALHOST, self.local.port()).into(), settings) {
+            Ok(bound) => self.ipv6_loopback = Some(bound.socket),
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    /// The sockets, listening and non-blocking.
+    pub fn into_sockets(self) -> impl Iterator<Item = std::net::TcpListener> {
+        std::iter::once(self.socket).chain(self.ipv6_loopback)
     }
 
     fn bind_any(host: &str, port: u16, settings: &Settings) -> io::Result<Self> {
@@ -141,6 +155,6 @@ impl BoundListener {
         socket.listen(i32::try_from(settings.backlog).unwrap_or(i32::MAX))?;
         let socket = std::net::TcpListener::from(socket);
         let local = socket.local_addr()?;
-        Ok(Self { socket, local })
+        Ok(Self { socket, local, ipv6_loopback: None })
     }
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -49,7 +49,7 @@ struct Inner {
 /// One listener's accept loop.
 struct Accepting {
     key: ListenerKey,
-    socket: TcpListener,
+    sockets: Vec<TcpListener>,
     /// The number of connections whose close is delayed because their IP address exceeds its rate.
     ending: Arc<AtomicUsize>,
     handshake_slots: Arc<HandshakeSlots>,
@@ -90,7 +90,8 @@ impl NetServer {
         acceptor: Arc<dyn Acceptor>,
     ) -> io::Result<Arc<NetMetrics>> {
         let metrics = Arc::new(NetMetrics::default());
-        let socket = TcpListener::from_std(listener.into_std())?;
+        let sockets =
+            listener.into_sockets().map(TcpListener::from_std).collect::<io::Result<_>>()?;
         let mut accepting = self.0.accepting.lock();
         let registry = self.0.registry.clone();
         let number = accepting.len();
@@ -106,7 +107,7 @@ impl NetServer {
         };
         let task = Accepting {
             key,
-            socket,
+            sockets,
             ending: Arc::default(),
             handshake_slots: Arc::new(HandshakeSlots::new()),
             shared: Arc::new(shared),
@@ -192,13 +193,21 @@ impl Accepting {
             self.acceptor.full();
             self.registry.until(has_room).await;
         }
-        match self.socket.accept().await {
+        match std::future::poll_fn(|cx| self.poll_accept(cx)).await {
             Ok((stream, peer)) => {
                 self.pace().await;
                 self.accepted(stream, peer);
             }
             Err(error) => self.failed(&error).await,
         }
+    }
+
+    fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
+        self.sockets
+            .iter()
+            .map(|socket| socket.poll_accept(cx))
+            .find(Poll::is_ready)
+            .unwrap_or(Poll::Pending)
     }
 
     /// Waits until a connection that was accepted keeps to `max.connection.creation.rate`.

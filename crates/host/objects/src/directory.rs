@@ -201,7 +201,7 @@ pub(crate) fn create_root(root: &Path) -> io::Result<()> {
     if root.is_dir() {
         return Ok(());
     }
-    fs::create_dir_all(root)?;
+    ottla_platform::create_data_dir(root)?;
     sync_directory(&root.join(".."))
 }
 

@@ -6,6 +6,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "this crate is below storage::Disk")]
 
+mod data_dirs;
 #[cfg(all(target_os = "linux", any(test, not(feature = "portable"))))]
 #[cfg_attr(test, allow(unreachable_pub, reason = "tests also build the unselected module"))]
 mod linux;
@@ -16,6 +17,7 @@ mod portable;
 mod posix;
 mod types;
 
+pub use data_dirs::{create_data_dir, create_new_data_dir};
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 pub use linux::*;
 pub use lock::FileLock;

@@ -2,17 +2,29 @@
 
 use ottla_client::admin::validate::{self, Validated};
 use ottla_security::acl::EVERY_NAME;
-use ottla_security::{Acl, Operation, PatternType, ResourceType};
+use ottla_security::{Acl, Operation, PatternType, Permission, ResourceType};
 
 use crate::subject;
 
 const SCHEMA_EXTENSIONS: [&str; 3] = ["proto", "avsc", "json"];
 
-/// Rejects an ACL that does not match what it appears to name. With `is_verbatim`, a topic may have any name.
+/// Rejects an ACL that does not match what it appears to name, and a Deny ACL that may never match. With `is_verbatim`, a
+/// topic may have any name, and such a Deny ACL passes.
 ///
 /// # Errors
 /// The message says what is invalid, and what to do.
 pub fn check(acl: &Acl, is_verbatim: bool) -> Validated {
+    check_names(acl, is_verbatim)?;
+    let must_match = acl.permission == Permission::Deny.code() && !is_verbatim;
+    match warning(acl).filter(|_| must_match) {
+        Some(why) => Err(format!(
+            "the Deny ACL may never match: {why}. Correct it, or add it with `ottla acl add --literal`"
+        )),
+        None => Ok(()),
+    }
+}
+
+fn check_names(acl: &Acl, is_verbatim: bool) -> Validated {
     if is_topic(acl) && (is_verbatim || !is_misleading(&acl.resource_name)) {
         validate::acl(&without_name(acl))
     } else if is_topic(acl) && acl.resource_name.contains(',') {
@@ -57,7 +69,7 @@ pub fn is_misleading(name: &str) -> bool {
         principal: "User:*".to_owned(),
         host: "*".to_owned(),
         operation: Operation::All.code(),
-        permission: ottla_security::Permission::Allow.code(),
+        permission: Permission::Allow.code(),
     };
     name.contains(['*', ',']) || name.contains(char::is_control) || validate::acl(&group).is_err()
 }

@@ -9,17 +9,17 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use ottla_broker::Listener;
 use ottla_config::{BrokerConfig, keys};
 
 use self::probes::{readyz, show_health_issues, syncz};
-use crate::console::Console;
+use crate::console::{Console, ConsoleNotice};
 use crate::descriptors::Descriptors;
 use crate::error::StartError;
-use crate::http::{self, ListenerThread};
+use crate::http::{self, HostCheck, ListenerThread};
 use crate::metrics::{self, ScrapeState};
 use crate::status::NodeStatus;
 
@@ -36,12 +36,17 @@ struct AdminState {
     status: Arc<NodeStatus>,
     scrapes: Arc<ScrapeState>,
     console: Console,
+    hosts: HostCheck,
 }
 
 impl AdminListener {
     /// The console's URL, including its access token if it has one; `None` without the feature `console`.
     pub(crate) fn console_url(&self) -> Option<String> {
         self.console.url(self.address)
+    }
+
+    pub(crate) fn console_notice(&self) -> Option<ConsoleNotice> {
+        self.console.notice(self.address)
     }
 }
 
@@ -82,8 +87,9 @@ pub(crate) fn start(
     let local =
         socket.local_addr().map_err(StartError::system("read the admin listener's address"))?;
     let console = Console::new(config, &status, listeners, local.port());
+    let hosts = HostCheck::on_loopback(config, local);
     let router =
-        routes(AdminState { status, scrapes: Arc::new(scrapes), console: console.clone() });
+        routes(AdminState { status, scrapes: Arc::new(scrapes), console: console.clone(), hosts });
     let limits = http::Limits::new(descriptors.admin_connections());
     let serve = async move {
         http::serve(tokio::net::TcpListener::from_std(socket)?, router, limits, None).await;
@@ -111,7 +117,10 @@ fn routes(state: AdminState) -> Router {
     console.add_routes(router)
 }
 
-async fn show_metrics(State(state): State<AdminState>) -> Response {
+async fn show_metrics(State(state): State<AdminState>, headers: HeaderMap) -> Response {
+    if let Err(message) = state.hosts.check(&headers) {
+        return (StatusCode::FORBIDDEN, message + "\n").into_response();
+    }
     let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
     match metrics::scrape(state.status, state.scrapes).await {
         Some(page) => (kind, page).into_response(),

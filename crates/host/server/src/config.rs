@@ -22,6 +22,8 @@ pub struct Options {
     pub overrides: Vec<(String, String)>,
     /// Replaces `log.dirs`, even if `overrides` sets it.
     pub data_dir: Option<PathBuf>,
+    /// Replaces `listeners` with one PLAINTEXT listener on this port. It has no effect with a configuration file.
+    pub port: Option<u16>,
     /// Formats unformatted directories at startup even if there is a configuration file.
     pub format: bool,
 }
@@ -41,6 +43,8 @@ pub struct Loaded {
     /// Whether the node advertises the address that each client connected to, because `advertised.listeners`
     /// is not set.
     pub advertises_reached: bool,
+    /// Whether the client listener is on loopback only because the user has chosen no address.
+    pub has_default_host: bool,
     /// In a container, the source address of clients that connect through a published port of the host. The
     /// node advertises `localhost` to them instead of the address that they connected to.
     pub gateway: Option<IpAddr>,
@@ -61,6 +65,11 @@ impl Options {
             overrides.push(("log.dirs".to_owned(), path_to_string(dir)?));
         }
         let fail = |error| StartError::config(self.config.as_deref(), error);
+        let is_named = |name: &str| self.overrides.iter().any(|(key, _)| key == name);
+        let has_default_listener =
+            self.config.is_none() && (self.port.is_some() || !is_named("listeners"));
+        // As in Kafka, a node that advertises an address listens on all interfaces.
+        let host = if is_named("advertised.listeners") { "" } else { "localhost" };
         let text = match &self.config {
             Some(path) => {
                 let text = properties::decode(&read(path)?).map_err(fail)?;
@@ -69,6 +78,9 @@ impl Options {
                 Some(text)
             }
             None => {
+                if has_default_listener {
+                    overrides.push(("listeners".to_owned(), default_listeners(host, self.port)));
+                }
                 packaged_overrides(&mut overrides)?;
                 None
             }
@@ -82,8 +94,8 @@ impl Options {
         {
             warnings.push(check_without_quorum(&config).map_err(fail)?);
         }
-        let is_named = |name: &str| self.overrides.iter().any(|(key, _)| key == name);
         Ok(Loaded {
+            has_default_host: has_default_listener && !host.is_empty(),
             advertises_reached: match self.config {
                 Some(_) => !config.is_set("advertised.listeners"),
                 None => !is_named("advertised.listeners"),
@@ -123,17 +135,21 @@ fn check_without_quorum(config: &BrokerConfig) -> Result<Warning, ConfigError> {
     Ok(zookeeper::warning(REMEDY))
 }
 
-/// The listeners without a configuration file. They match Kafka's packaged file, except that the controller
-/// binds to loopback: any client that reaches it controls the cluster.
-const LISTENERS: &str = "PLAINTEXT://:9092,CONTROLLER://localhost:9093";
+/// The listeners of a node whose user has named none. The controller always binds loopback: any client that reaches it
+/// controls the cluster.
+fn default_listeners(host: &str, port: Option<u16>) -> String {
+    match port {
+        Some(port) => format!("PLAINTEXT://{host}:{port}"),
+        None => format!("PLAINTEXT://{host}:9092,CONTROLLER://localhost:9093"),
+    }
+}
 
 /// Turns off Kafka's initial rebalance delay for a node without a configuration file. Such a node is for
 /// development, where a group often has only one member.
 const REBALANCE_DELAY: (&str, &str) = ("group.initial.rebalance.delay.ms", "0");
 
-/// Adds the defaults of a node without a configuration file: a data directory, listeners and the rebalance
-/// delay. If the command line sets `listeners`, adds any missing advertised addresses and controller
-/// listener. That listener's port is ephemeral, because other nodes may be running on this machine.
+/// Adds the defaults of a node without a configuration file: a data directory, the rebalance delay, and any missing
+/// advertised addresses and controller listener. That listener's port is ephemeral, because other nodes may be running on this machine.
 fn packaged_overrides(overrides: &mut Vec<(String, String)>) -> Result<(), StartError> {
     let find = |name: &str| overrides.iter().rev().find(|(key, _)| key == name);
     let has_dirs = find("log.dirs").is_some() || find("log.dir").is_some();
@@ -149,8 +165,6 @@ fn packaged_overrides(overrides: &mut Vec<(String, String)>) -> Result<(), Start
         if !has_advertised {
             overrides.push(("advertised.listeners".to_owned(), advertise_localhost(&listeners)));
         }
-    } else {
-        overrides.push(("listeners".to_owned(), LISTENERS.to_owned()));
     }
     if !names_delay {
         overrides.push((REBALANCE_DELAY.0.to_owned(), REBALANCE_DELAY.1.to_owned()));

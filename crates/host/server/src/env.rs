@@ -35,6 +35,7 @@ use crate::fail_stop::FailStop;
 use crate::health::HealthMonitor;
 use crate::job_queues::JobQueues;
 use crate::logging::audit::AuditLog;
+use crate::network::host_limits::HostLimits;
 use crate::peers::Peers;
 use crate::random::NO_RANDOMNESS;
 use crate::security::tls::TlsKeys;
@@ -55,6 +56,7 @@ pub(crate) struct RealEnv {
     controller: NetServer,
     /// The connection limit that the file descriptor budget allows.
     connections_max: u32,
+    host_limits: parking_lot::Mutex<HostLimits>,
     keys: Arc<TlsKeys>,
     /// Supplies this node's process and listener status to the consoles of other nodes.
     pub(crate) console: ConsoleHost,
@@ -118,6 +120,7 @@ impl RealEnv {
             peers: Arc::new(Peers::new(Arc::clone(&keys), fail_stop.clone())),
             net,
             controller,
+            host_limits: <_>::default(),
             connections_max,
             keys,
             console: ConsoleHost::default(),
@@ -288,10 +291,20 @@ impl Env for RealEnv {
             limits.max = limits.max.min(self.connections_max);
             limits
         };
-        self.net.set_limits(cap(limits(config, rates, config.broker_listeners())));
+        let by_address = {
+            let mut hosts = self.host_limits.lock();
+            hosts.update(config);
+            hosts.by_address.clone()
+        };
+        self.net.set_limits(cap(limits(
+            config,
+            rates,
+            by_address.clone(),
+            config.broker_listeners(),
+        )));
         // Per-IP connection quotas apply only to the broker listeners.
         let none = IpRates::default();
-        let of_controller = limits(config, &none, config.controller_listeners());
+        let of_controller = limits(config, &none, by_address, config.controller_listeners());
         self.controller.set_limits(cap(of_controller));
         self.keys.apply(config);
     }

@@ -4,6 +4,7 @@ mod advice;
 pub(crate) mod auto_format;
 mod existing_quorum;
 mod first_voters;
+pub(crate) mod foreign_content;
 mod own_address;
 
 use std::path::Path;

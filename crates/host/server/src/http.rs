@@ -3,6 +3,7 @@
 //! At the limit a new connection evicts an old one, so idle or slow clients cannot delay a health check. With
 //! [`Limits::queue`], it waits for a slot instead, and evicts only a connection that has stalled.
 
+mod host_check;
 mod thread;
 
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_rustls::TlsAcceptor;
 
+pub(crate) use self::host_check::HostCheck;
 pub(crate) use self::thread::ListenerThread;
 
 /// The size limit of a request line and its headers.

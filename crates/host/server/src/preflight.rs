@@ -7,6 +7,7 @@
 mod described;
 mod directories;
 mod metadata;
+mod protection;
 mod remote_storage;
 mod report;
 
@@ -21,6 +22,7 @@ pub use metadata::unsupported_feature;
 use ottla_broker::TrafficClass;
 use ottla_broker::security::configured_authorizer;
 use ottla_config::{BrokerConfig, SecurityProtocol, Settings, keys, refuse_unsafe};
+pub(crate) use protection::review;
 pub use report::{Check, Verdict};
 
 use self::report::Report;
@@ -85,8 +87,30 @@ pub(crate) fn prepare(loaded: &Loaded) -> Result<Prepared, StartError> {
 fn inspect<'a>(loaded: &'a Loaded, scope: Scope<'a>) -> Report<'a> {
     let mut report = Report::new(&loaded.config, scope);
     let logged = logging::capture_warnings(|| drop(run(loaded, &mut report)));
+    let (config, verdict) = match scope {
+        Scope::Described { cluster, broker } => {
+            let config = protection::review_settings(&loaded.config);
+            (config.with_dynamic(cluster.clone(), broker.clone()).0, Verdict::Warning)
+        }
+        _ => (metadata::with_stored_settings(&review(&loaded.config)), Verdict::Unsafe),
+    };
+    let gaps = config.protection_gaps();
+    for (name, problem) in &gaps {
+        let consequence = if config.unsafe_settings().contains_key(name) {
+            "The node would start in an existing cluster, but would not create one"
+        } else {
+            "The node would start"
+        };
+        report.add(
+            "protection",
+            verdict,
+            Some(&format!("{}. {consequence}", config.redact(problem))),
+        );
+    }
     for warning in loaded.warnings.iter().map(ToString::to_string).chain(logged) {
-        report.add("settings", Verdict::Warning, Some(&warning));
+        if !gaps.values().any(|problem| *problem == warning) {
+            report.add("settings", Verdict::Warning, Some(&warning));
+        }
     }
     report
 }
@@ -117,7 +141,7 @@ fn run(loaded: &Loaded, report: &mut Report<'_>) -> Option<Result<Prepared, Star
     let format = formats.then(|| auto_format::plan(loaded, FirstVoters::Configured));
     let is_running = matches!(scope, Scope::Local { .. }) && directories::are_locked(config);
     let sockets = report.check_machine("listeners", Some("listener addresses"), || {
-        let all = config.broker_listeners().iter().chain(config.controller_listeners());
+        let all = config.listeners();
         let bound = all.map(|listener| unless_held(listeners::bind(config, listener), is_running));
         bound.filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()
     });
@@ -199,7 +223,7 @@ fn check_own_credentials(config: &BrokerConfig, keys: &TlsKeys) -> Result<(), St
 
 /// Whether the node serves or connects to a listener with one of `protocols`.
 fn uses(config: &BrokerConfig, protocols: [SecurityProtocol; 2]) -> bool {
-    let own = config.broker_listeners().iter().chain(config.controller_listeners());
+    let own = config.listeners();
     let controller = config.controller_listener_names().first();
     let mut used = own
         .map(|listener| listener.protocol)

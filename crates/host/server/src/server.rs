@@ -154,6 +154,10 @@ impl Node {
         self.supervisor.services.admin.lock().as_ref().and_then(AdminListener::console_url)
     }
 
+    pub(crate) fn console_notice(&self) -> Option<crate::console::ConsoleNotice> {
+        self.supervisor.services.admin.lock().as_ref().and_then(AdminListener::console_notice)
+    }
+
     /// The URL of the built-in schema registry, if it runs.
     #[must_use]
     pub fn schema_registry_url(&self) -> Option<String> {

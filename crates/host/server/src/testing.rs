@@ -6,13 +6,12 @@ mod topic_spec;
 use std::path::{Component, Path, PathBuf};
 
 use ottla_config::BrokerConfig;
-use ottla_storage::dirs::{META_PROPERTIES, list_logs};
 
 pub use self::initial_topics::InitialTopics;
 pub use self::topic_spec::TopicSpec;
 use crate::config::{Loaded, all_dirs};
-use crate::env::disk::RealDisk;
 use crate::error::StartError;
+use crate::format::foreign_content;
 
 /// These settings save time and files, and change nothing that a client may rely on. Timeouts and topic
 /// defaults stay as in production, because applications test against them.
@@ -64,33 +63,18 @@ pub fn with_test_defaults(overrides: &[(String, String)]) -> Vec<(String, String
     [test_defaults().as_slice(), &[interval], overrides].concat()
 }
 
-/// Rejects two mistakes that a node otherwise only logs, because a test rarely shows its log: an unknown key,
-/// and an unformatted directory whose subdirectories the node would rename or delete as stray partitions.
+/// Rejects an unknown key, which a node otherwise only logs, because a test rarely shows its log. Also checks the
+/// directories before the node starts.
 ///
 /// # Errors
-/// One of those mistakes.
+/// A key is unknown, or an unformatted directory holds something else.
 pub fn check_for_tests(loaded: &Loaded) -> Result<(), StartError> {
     let unknown = loaded.warnings.iter().filter(|warning| warning.is_unknown_key);
     let unknown: Vec<_> = unknown.map(|warning| warning.message.replace("; ignored", "")).collect();
     if !unknown.is_empty() {
         return Err(StartError::Format(format!("configuration: {}", unknown.join("; "))));
     }
-    all_dirs(&loaded.config).iter().try_for_each(|dir| reject_foreign_data(dir))
-}
-
-fn reject_foreign_data(dir: &Path) -> Result<(), StartError> {
-    if !dir.is_dir() || dir.join(META_PROPERTIES).exists() {
-        return Ok(());
-    }
-    match list_logs(&RealDisk::default(), dir)?.logs.first() {
-        None => Ok(()),
-        Some(found) => Err(StartError::Format(format!(
-            "{} is not a broker's data directory, and the broker would take {} in it for a \
-             partition; specify an empty directory",
-            dir.display(),
-            found.dir_name
-        ))),
-    }
+    foreign_content::check(loaded)
 }
 
 #[cfg(test)]
@@ -99,19 +83,6 @@ mod tests {
 
     use super::*;
     use crate::Options;
-
-    #[test]
-    fn an_unformatted_directory_must_not_hold_names_of_partitions() {
-        let scratch = tempfile::tempdir().unwrap();
-        let dir = scratch.path();
-        std::fs::create_dir_all(dir.join("notes")).unwrap();
-        reject_foreign_data(dir).unwrap();
-        std::fs::create_dir(dir.join("backup-2024")).unwrap();
-        let error = reject_foreign_data(dir).unwrap_err().to_string();
-        assert!(error.contains("would take backup-2024"), "{error}");
-        std::fs::write(dir.join(META_PROPERTIES), "").unwrap();
-        reject_foreign_data(dir).unwrap();
-    }
 
     #[test]
     fn a_node_is_temporary_only_if_all_its_directories_are() {
@@ -162,7 +133,7 @@ mod tests {
         assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
         let config = loaded.config;
         assert_eq!(config.get(keys::OTTLA_ADMIN_LISTENER), "");
-        for listener in config.broker_listeners().iter().chain(config.controller_listeners()) {
+        for listener in config.listeners() {
             assert_eq!((listener.server.host.as_str(), listener.server.port), ("127.0.0.1", 0));
         }
     }

@@ -91,7 +91,7 @@ pub(crate) struct Args {
 pub(crate) enum Command {
     /// Start a broker and run until SIGTERM or SIGINT
     ///
-    /// Without --config, Ottla runs a single-node cluster on port 9092 and stores its data in
+    /// Without --config, Ottla runs a single-node cluster on localhost:9092 and stores its data in
     /// $XDG_DATA_HOME/ottla (or ~/.local/share/ottla), which it formats on the first start. With
     /// --config, format the log directories first with `ottla storage format`, or pass --format.
     #[command(after_help = START_EXAMPLES)]
@@ -173,6 +173,7 @@ const START_EXAMPLES: &str = "Examples:
   ottla start
   ottla start --data-dir /tmp/ottla --set num.partitions=3
   ottla start --port 19092 --data-dir /tmp/second
+  ottla start --set listeners=PLAINTEXT://:9092    # for remote clients, without authentication
   ottla start /etc/kafka/server.properties
   ottla start --secure ~/secure-ottla
   ottla start --for-tests --ready-json --exit-with-parent --topic orders:3
@@ -187,7 +188,7 @@ pub(crate) struct StartArgs {
     file: Option<PathBuf>,
     #[command(flatten)]
     config: ConfigArgs,
-    /// Listen on this port on all interfaces, or on loopback with --for-tests; overrides listeners
+    /// Listen on this port of localhost, or of all interfaces with advertised.listeners; overrides listeners
     #[arg(long, value_name = "PORT", conflicts_with_all = ["config", "file"])]
     port: Option<u16>,
     /// Run a node with TLS, authentication and ACLs from this directory, created on the first start
@@ -249,9 +250,8 @@ impl StartArgs {
         } else {
             secure::prepare(&dir, self.port, &mut io::stdout())?
         };
-        // Command-line overrides take precedence over the directory's settings. Those already have the port, which as
-        // an override would replace their listeners with a PLAINTEXT one.
-        Ok(Options { overrides: Self { port: None, ..self }.options().overrides, ..made })
+        // Command-line overrides take precedence over the directory's settings, which already have the port.
+        Ok(Options { overrides: self.options().overrides, ..made })
     }
 
     pub(crate) fn options(self) -> Options {
@@ -261,13 +261,12 @@ impl StartArgs {
         if self.for_tests {
             options.overrides = ottla_server::with_test_defaults(&options.overrides);
         }
-        if let Some(port) = self.port {
-            let listeners = if self.for_tests {
-                format!("PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:0")
-            } else {
-                format!("PLAINTEXT://:{port}")
-            };
-            options.overrides.push(("listeners".to_owned(), listeners));
+        match self.port {
+            Some(port) if self.for_tests => {
+                let listeners = format!("PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:0");
+                options.overrides.push(("listeners".to_owned(), listeners));
+            }
+            port => options.port = port,
         }
         if self.json {
             options.overrides.push(("ottla.log.format".to_owned(), "json".to_owned()));
@@ -363,8 +362,18 @@ mod tests {
             other => panic!("{other:?}"),
         };
         assert_eq!(options("ottla start a.properties").config, Some("a.properties".into()));
-        let listeners = ("listeners".to_owned(), "PLAINTEXT://:23000".to_owned());
-        assert_eq!(options("ottla start --port 23000").overrides, [listeners]);
+        for (more, listener) in [
+            ("", "PLAINTEXT://localhost:9092"),
+            (" --port 23000", "PLAINTEXT://localhost:23000"),
+            (" --port 23000 --set listeners=PLAINTEXT://:1", "PLAINTEXT://localhost:23000"),
+            (" --port 23000 --set advertised.listeners=PLAINTEXT://a:23000", "PLAINTEXT://:23000"),
+            (" --set advertised.listeners=PLAINTEXT://a:9092", "PLAINTEXT://:9092"),
+            (" --set listeners=PLAINTEXT://:1", "PLAINTEXT://:1"),
+        ] {
+            let config =
+                options(&format!("ottla start --data-dir /d{more}")).load().unwrap().config;
+            assert_eq!(config.broker_listeners()[0].to_string(), listener, "{more}");
+        }
         for line in ["ottla start a --config b", "ottla start a --port 1"] {
             assert!(Args::try_parse_from(line.split(' ')).is_err(), "{line}");
         }

@@ -207,7 +207,9 @@ pub(crate) const TABLE: &[Row] = &[
         "org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler",
     ]), NO_JAVA),
     row("sasl.client.callback.handler.class sasl.login.class", ALL, Text, Only(&[]), NO_JAVA),
-    row("enable.ssl.certificate.verification sasl.kerberos.keytab sasl.kerberos.principal sasl.mechanisms \
+    row("ssl.crl.location ssl.curves.list ssl.sigalgs.list", ALL, Text, Only(&[]),
+        "librdkafka's restrictions of TLS, which the tools cannot apply"),
+    row("enable.ssl.certificate.verification https.ca.location https.ca.pem sasl.kerberos.keytab sasl.kerberos.principal sasl.mechanisms \
          sasl.oauthbearer.client.id sasl.oauthbearer.client.secret sasl.oauthbearer.config sasl.password sasl.username \
          ssl.ca.location ssl.ca.pem ssl.certificate.location ssl.certificate.pem ssl.key.location ssl.key.pem",
         ALL, Text, Applied, "librdkafka's names"),

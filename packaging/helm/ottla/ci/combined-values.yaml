@@ -5,3 +5,5 @@ brokers:
 config:
   num.partitions: 3
   log.retention.bytes: 10000000000
+networkPolicy:
+  allow: namespace

@@ -16,3 +16,5 @@ brokers:
     replica.selector.class: org.apache.kafka.common.replica.RackAwareReplicaSelector
 racks:
   zones: [zone-a, zone-b, zone-c]
+networkPolicy:
+  allow: namespace

@@ -9,3 +9,5 @@ tieredStorage:
     secretName: ottla-s3
 config:
   remote.log.manager.task.interval.ms: 1000
+networkPolicy:
+  allow: namespace

@@ -63,7 +63,11 @@
 {{- end -}}
 {{- end -}}
 {{- if not .Values.networkPolicy.enabled -}}
-{{- include "ottla.check.unused" (dict "values" .Values.networkPolicy "prefix" "networkPolicy." "keys" (list "clientsFrom" "adminFrom") "condition" "networkPolicy.enabled=true") -}}
+{{- include "ottla.check.unused" (dict "values" .Values.networkPolicy "prefix" "networkPolicy." "keys" (list "allow" "clientsFrom" "adminFrom") "condition" "networkPolicy.enabled=true") -}}
+{{- else if and (eq (toString .Values.networkPolicy.allow) "all") .Values.networkPolicy.clientsFrom -}}
+{{- fail "networkPolicy.allow=all contradicts networkPolicy.clientsFrom; remove one of them" -}}
+{{- else if not (or (include "ottla.authenticates" .) .Values.networkPolicy.allow .Values.networkPolicy.clientsFrom) -}}
+{{- fail "clients do not authenticate, so choose who may connect: networkPolicy.allow=namespace, networkPolicy.allow=all, or networkPolicy.clientsFrom. An existing cluster keeps its clients with networkPolicy.allow=all" -}}
 {{- end -}}
 {{- if not .Values.serviceAccount.create -}}
 {{- include "ottla.check.unused" (dict "values" .Values.serviceAccount "prefix" "serviceAccount." "keys" (list "annotations") "condition" "serviceAccount.create=true") -}}
@@ -74,7 +78,7 @@
 {{- range $name, $keys := dict "tls" "tls.crt, tls.key and ca.crt" "sasl" "admin-password" -}}
 {{- $own := get $.Values $name -}}
 {{- if not $own.enabled -}}
-{{- include "ottla.check.unused" (dict "values" $own "prefix" (print $name ".") "keys" (list "secretName" "combinedKey" "nodePasswordKey") "condition" (print $name ".enabled=true")) -}}
+{{- include "ottla.check.unused" (dict "values" $own "prefix" (print $name ".") "keys" (list "secretName" "combinedKey" "nodePasswordKey" "nodesUseAdmin") "condition" (print $name ".enabled=true")) -}}
 {{- else if not $own.secretName -}}
 {{- fail (printf "%s.enabled needs %s.secretName; create a Secret with %s" $name $name $keys) -}}
 {{- end -}}
@@ -83,6 +87,11 @@
 {{- fail "sasl.nodePasswordKey has no effect with tls.enabled=true, because nodes then authenticate with their certificate; remove the value" -}}
 {{- else if eq (toString .Values.sasl.nodePasswordKey) "admin-password" -}}
 {{- fail "sasl.nodePasswordKey names the password of admin; add another key with another password to the Secret" -}}
+{{- end -}}
+{{- if and .Values.sasl.nodesUseAdmin (or .Values.tls.enabled .Values.sasl.nodePasswordKey) -}}
+{{- fail "sasl.nodesUseAdmin has no effect with tls.enabled=true or sasl.nodePasswordKey; remove the value" -}}
+{{- else if and .Values.sasl.enabled (not (or .Values.tls.enabled .Values.sasl.nodePasswordKey .Values.sasl.nodesUseAdmin)) -}}
+{{- fail "without TLS, nodes authenticate with a password. For a new cluster, add a second password to the Secret, and name its key in sasl.nodePasswordKey. For an existing cluster, set sasl.nodesUseAdmin=true, which keeps the initial password of admin valid between nodes" -}}
 {{- end -}}
 {{- if and (eq .Values.tls.clientAuth "required") (not .Values.tls.enabled) -}}
 {{- fail "tls.clientAuth=required has no effect without tls.enabled=true; set that too" -}}

@@ -16,6 +16,9 @@ spec:
         {{- if and (eq $port "9092") ($.Values.schemaRegistry).enabled }}
         - port: 8081
         {{- end }}
+      {{- if eq (toString $.Values.networkPolicy.allow) "namespace" }}
+      {{- $peers = prepend $peers (dict "podSelector" dict) }}
+      {{- end }}
       {{- with $peers }}
       from:
         {{- toYaml . | nindent 8 }}

@@ -244,6 +244,11 @@ impl Broker {
         self.client_state.security.set_listeners(listeners);
     }
 
+    /// Names the SCRAM users as which this node authenticates to other nodes, so that tools do not remove them unasked.
+    pub fn set_node_users(&self, users: std::collections::BTreeSet<String>) {
+        self.client_state.security.set_node_users(users);
+    }
+
     /// Whether ACLs are enforced.
     #[must_use]
     pub fn has_authorizer(&self) -> bool {

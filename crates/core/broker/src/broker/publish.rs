@@ -11,6 +11,7 @@ use ottla_protocol::ids::BrokerId;
 
 use crate::Broker;
 use crate::broker::dynamic_config;
+use crate::observability::health::NodeCause;
 
 impl Broker {
     /// Publishes the metadata that the quorum has committed.
@@ -67,6 +68,10 @@ impl Broker {
             self.replicas.followers().settings_changed(self.env().monotonic());
         }
         self.cache.set_image(Arc::clone(&image));
+        let security = &self.client_state.security;
+        security
+            .logins
+            .on_published(&image, delta.scram, || security.is_current(&self.quorum, &image));
         if delta.broker_configs && self.logs.assignments.unreported_cordoned_dirs(&image).is_some()
         {
             self.lifecycle.heartbeat_soon();
@@ -105,6 +110,12 @@ impl Broker {
         }
         self.cache.set_config(config);
         self.limit_connections();
+        self.report_protection_gaps();
+    }
+
+    pub(super) fn report_protection_gaps(&self) {
+        let gaps = self.config().protection_gaps();
+        self.observability.health.replace_all(NodeCause::UnsafeSetting, gaps, self.env().now());
     }
 
     /// Passes the current connection limits and per-IP quotas to the environment.

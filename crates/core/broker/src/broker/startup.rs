@@ -97,6 +97,7 @@ impl Broker {
     pub fn open(start: StartBroker) -> Result<(Arc<Self>, Vec<OpenTask>), StartError> {
         let broker = Arc::new(Self::wire(start)?);
         if !broker.quorum.is_alone() {
+            broker.report_protection_gaps();
             if !broker.config().is_broker() {
                 broker.logs.remove_clean_shutdown_markers()?;
             }

@@ -66,7 +66,9 @@ impl RemovedReplicas {
         let was_offline = !matches!(awaited, Ok(None));
         let own = self.ctx.partitions.get(topic.id, index.0);
         let disk_stall = |path: &Path| self.ctx.runtime.disk_stall(path);
-        if own.as_ref().is_some_and(|own| own.may_be_paused(disk_stall)) && partition.leader().is_none() {
+        if own.as_ref().is_some_and(|own| own.may_be_paused(disk_stall))
+            && partition.leader().is_none()
+        {
             return true; // The next check decides. The current replica may be on another disk.
         }
         let has_records = || own.is_some_and(|own| own.log_end_offset() > Offset::ZERO);
@@ -107,8 +109,16 @@ impl RemovedReplicas {
         let disks = others.filter_map(|id| image.broker(*id)).flat_map(|it| it.log_dirs.iter());
         let lines: Vec<String> = disks.map(Uuid::to_string).collect();
         let file = path.join(AWAITED_DISKS_FILE);
-        if let Err(error) = files::replace(self.ctx.disk(), &file, lines.join("
-").as_bytes()) {
+        if let Err(error) = files::replace(
+            self.ctx.disk(),
+            &file,
+            lines
+                .join(
+                    "
+",
+                )
+                .as_bytes(),
+        ) {
             tracing::warn!("{error}; retrying");
         }
     }

@@ -218,6 +218,14 @@ impl MetadataQuorum {
         if state.raft.active_epoch().is_none() || awaits_activation {
             return Promise::completed(Err(ErrorCode::NotController));
         }
+        if state.needs_activation
+            && let Some(reason) = state.controller.bootstrap_refusal()
+        {
+            state.backoff_until = context.now.monotonic.plus(WRITE_BACKOFF);
+            drop(state);
+            self.runtime.exit(&reason);
+            return Promise::completed(Err(ErrorCode::NotController));
+        }
         context.next_offset = state.raft.log_end();
         let kraft_version = state.raft.voters().kraft_version();
         state.controller.set_kraft_version(kraft_version);

@@ -18,7 +18,7 @@ use crate::request::api;
 use crate::request::connection::{Part, Response};
 use crate::request::context::{Context, RequestInfo};
 use crate::request::users::Users;
-use crate::security::Sasl;
+use crate::security::{Removal, Sasl};
 
 /// The time a client has to authenticate. Kafka applies only its idle timeout.
 const AUTHENTICATION_TIMEOUT_MS: i64 = 30_000;
@@ -65,6 +65,8 @@ struct Session {
     is_by_token: bool,
     /// The stored credential of a user who authenticated with a SCRAM password.
     credential: Option<Box<ScramCredential>>,
+    /// Whether that credential was removed.
+    removal: Option<Removal>,
 }
 
 impl Session {
@@ -86,6 +88,13 @@ fn scram_credential<'a>(
     let Mechanism::Scram(hash) = mechanism else { return None };
     let (_, user) = ottla_security::principal::split(principal)?;
     image.scram_credential(hash.code(), user)
+}
+
+/// Returns `None` unless the client has authenticated with a SCRAM password.
+fn watch_credential(ctx: &Context<'_>, mechanism: Mechanism, login: &Login) -> Option<Removal> {
+    let Mechanism::Scram(hash) = mechanism else { return None };
+    let (_, user) = ottla_security::principal::split(&login.principal)?;
+    (!login.by_token).then(|| ctx.security.logins.watch(hash, user, || ctx.cache.image()))
 }
 
 /// The authenticator's decision about a request.
@@ -161,6 +170,7 @@ impl Authenticator {
         let is_authenticated = matches!(self.state, State::Authenticated);
         !is_authenticated
             || self.is_expired(now)
+            || self.has_removed_credential()
             || matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
             || key == ApiKey::CreateDelegationToken
     }
@@ -187,6 +197,9 @@ impl Authenticator {
             return (Verdict::Pass, None);
         }
         let verdict = match (&self.state, key) {
+            _ if self.has_removed_credential() => {
+                Verdict::Close("the client's SCRAM credential was removed".to_owned())
+            }
             (State::Initial { .. } | State::Authenticated, ApiKey::SaslHandshake) => {
                 self.handshake(ctx, body)
             }
@@ -213,12 +226,12 @@ impl Authenticator {
                 let message = "SaslAuthenticate request received after successful authentication";
                 respond(ctx, &error_response(ErrorCode::IllegalSaslState, message))
             }
-            // A new token would let a removed user open further connections.
+            // A new token would let the holder of the old password open further connections.
             (State::Authenticated, ApiKey::CreateDelegationToken)
                 if self.has_revoked_password(&ctx.image) =>
             {
-                let reason = "the client requested a delegation token after its password was \
-                              changed or deleted";
+                let reason =
+                    "the client requested a delegation token after its password was changed";
                 Verdict::Close(reason.to_owned())
             }
             (State::Authenticated, _) => Verdict::Pass,
@@ -228,6 +241,13 @@ impl Authenticator {
 
     fn has_revoked_password(&self, image: &Image) -> bool {
         self.session.as_ref().is_some_and(|session| session.has_revoked_password(image))
+    }
+
+    fn has_removed_credential(&self) -> bool {
+        self.session
+            .as_ref()
+            .and_then(|session| session.removal.as_ref())
+            .is_some_and(Removal::has_happened)
     }
 
     fn is_expired(&self, now: Monotonic) -> bool {
@@ -399,6 +419,7 @@ impl Authenticator {
             is_by_token: login.by_token,
             credential: scram_credential(&ctx.image, mechanism, &login.principal)
                 .map(|credential| Box::new(credential.clone())),
+            removal: watch_credential(ctx, mechanism, &login),
         });
         self.state = State::Authenticated;
         Ok((challenge, Some(login)))

@@ -1,18 +1,20 @@
 //! Authorization against the ACLs in the metadata, delegation token keys, and the SASL settings of listeners.
 //!
-//! Lock order: the token key cache, a listener's SASL guards and the Kerberos replay cache are all leaves. Token
-//! keys are derived outside their lock, and authorization reads an immutable image.
+//! Lock order: the token key cache, the SCRAM logins, a listener's SASL guards and the Kerberos replay cache are all
+//! leaves. Token keys are derived outside their lock, and authorization reads an immutable image.
 
 mod kerberos;
+mod logins;
 mod sasl;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 pub use kerberos::Kerberos;
-use ottla_config::{BrokerConfig, keys};
+pub(crate) use logins::Removal;
+use ottla_config::BrokerConfig;
 use ottla_locks::Mutex;
 use ottla_metadata::{Image, token_hmac};
 use ottla_protocol::ids::Offset;
@@ -47,6 +49,9 @@ pub struct Security {
     token_keys: Mutex<BTreeMap<(Hash, String), ScramKeys>>,
     /// The listeners that have a PLAIN password for each user; unset until the host has named its listeners.
     plain_users: OnceLock<BTreeMap<String, Vec<String>>>,
+    /// The SCRAM users as which this node authenticates to other nodes.
+    node_users: OnceLock<BTreeSet<String>>,
+    pub(crate) logins: logins::ScramLogins,
 }
 
 /// Builds the authorizer that the configuration enables, if any.
@@ -54,12 +59,11 @@ pub struct Security {
 /// # Errors
 /// `super.users` is invalid.
 pub fn configured_authorizer(config: &BrokerConfig) -> Result<Option<Authorizer>, SuperUsersError> {
-    let has_authorizer = !config.get(keys::AUTHORIZER_CLASS_NAME).trim().is_empty();
     let super_users = config.text("super.users").unwrap_or_default();
     let allow_all = config
         .text("allow.everyone.if.no.acl.found")
         .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
-    has_authorizer.then(|| Authorizer::new(super_users, allow_all)).transpose()
+    config.has_authorizer().then(|| Authorizer::new(super_users, allow_all)).transpose()
 }
 
 impl Security {
@@ -73,6 +77,8 @@ impl Security {
             token_secret: config.delegation_token_key().map(Secret::from),
             token_keys: Mutex::default(),
             plain_users: OnceLock::new(),
+            node_users: OnceLock::new(),
+            logins: logins::ScramLogins::default(),
         })
     }
 
@@ -85,6 +91,15 @@ impl Security {
             }
         }
         let _ = self.plain_users.set(users);
+    }
+
+    /// Records the SCRAM users as which this node authenticates to other nodes. Later calls have no effect.
+    pub(crate) fn set_node_users(&self, users: BTreeSet<String>) {
+        let _ = self.node_users.set(users);
+    }
+
+    pub(crate) fn is_node_user(&self, user: &str) -> bool {
+        self.node_users.get().is_some_and(|users| users.contains(user))
     }
 
     /// The listeners that have a PLAIN password for `user`; `None` if the listeners are unknown.

@@ -395,54 +395,84 @@ fn a_session_that_is_over_takes_nothing_but_a_new_log_in() {
     assert_eq!(handshake(&node, &mut client, "PLAIN"), Some(34), "again at once");
 }
 
+/// Sets a user's SCRAM-SHA-256 password, or deletes it.
+fn set_password(node: &Node, user: &str, password: Option<&str>) {
+    use m::alter_user_scram_credentials_request::{
+        ScramCredentialDeletion, ScramCredentialUpsertion,
+    };
+    let mut request = m::AlterUserScramCredentialsRequest::default();
+    match password {
+        Some(password) => request.upsertions.push(ScramCredentialUpsertion {
+            name: user.into(),
+            mechanism: 1,
+            iterations: 4096,
+            salt: Bytes::from_static(b"salt"),
+            salted_password: Hash::Sha256
+                .salted_password(password.as_bytes(), b"salt", 4096)
+                .into(),
+            ..Default::default()
+        }),
+        None => request.deletions.push(ScramCredentialDeletion {
+            name: user.into(),
+            mechanism: 1,
+            ..Default::default()
+        }),
+    }
+    let response = node.connect().call(node, 0, &request);
+    assert!(response.results.iter().all(|result| result.error_code == 0), "{response:?}");
+}
+
+/// Authenticates with the password `secret`. Returns `None` while a rejection is delayed.
+fn log_in_with_scram(node: &Node, user: &str) -> Option<Client> {
+    let mechanism = Mechanism::Scram(Hash::Sha256);
+    let credentials =
+        Credentials::Password { user: user.to_owned(), password: "secret".into(), is_token: false };
+    let mut sasl = SaslClient::new(mechanism, &credentials, ("nonce".to_owned(), 0)).unwrap();
+    let mut client = unauthenticated(node, &[]);
+    handshake(node, &mut client, mechanism.name());
+    let first = authenticate(node, &mut client, sasl.first()).unwrap();
+    let last = sasl.step(&first.auth_bytes).unwrap().unwrap();
+    let response = authenticate(node, &mut client, last)?;
+    assert_eq!(sasl.step(&response.auth_bytes), Ok(None));
+    Some(client)
+}
+
 #[test]
 fn a_user_of_the_metadata_logs_in_after_the_other_was_deleted_and_the_node_restarted() {
     let disk = formatted();
-    let mechanism = Mechanism::Scram(Hash::Sha256);
     {
         let node = Node::start(&disk).unwrap();
-        let alter = |request: &m::AlterUserScramCredentialsRequest| {
-            let answer = node.connect().call(&node, 0, request);
-            assert!(answer.results.iter().all(|result| result.error_code == 0), "{answer:?}");
-        };
-        for user in ["a", "b"] {
-            let upsertion = m::alter_user_scram_credentials_request::ScramCredentialUpsertion {
-                name: user.into(),
-                mechanism: 1,
-                iterations: 4096,
-                salt: Bytes::from_static(b"salt"),
-                salted_password: Hash::Sha256.salted_password(b"secret", b"salt", 4096).into(),
-                ..Default::default()
-            };
-            alter(&m::AlterUserScramCredentialsRequest {
-                upsertions: vec![upsertion],
-                ..Default::default()
-            });
+        for (user, password) in [("a", Some("secret")), ("b", Some("secret")), ("a", None)] {
+            set_password(&node, user, password);
         }
-        let deletion = m::alter_user_scram_credentials_request::ScramCredentialDeletion {
-            name: "a".into(),
-            mechanism: 1,
-            ..Default::default()
-        };
-        alter(&m::AlterUserScramCredentialsRequest {
-            deletions: vec![deletion],
-            ..Default::default()
-        });
         node.broker.shut_down();
     }
     let node = Node::start(&disk).unwrap();
-    let log_in = |user: &str| {
-        let (user, password) = (user.to_owned(), "secret".into());
-        let credentials = Credentials::Password { user, password, is_token: false };
-        let mut sasl = SaslClient::new(mechanism, &credentials, ("nonce".to_owned(), 0)).unwrap();
-        let mut client = unauthenticated(&node, &[]);
-        handshake(&node, &mut client, mechanism.name());
-        let first = authenticate(&node, &mut client, sasl.first()).unwrap();
-        let last = sasl.step(&first.auth_bytes).unwrap().unwrap();
-        authenticate(&node, &mut client, last).map(|answer| sasl.step(&answer.auth_bytes))
+    assert!(log_in_with_scram(&node, "b").is_some());
+    assert!(log_in_with_scram(&node, "a").is_none());
+}
+
+#[test]
+fn only_the_removal_of_its_credential_closes_a_connection() {
+    let node = Node::start(&formatted()).unwrap();
+    let mut clients = ["changed", "removed", "added-again", "untouched"].map(|user| {
+        set_password(&node, user, Some("secret"));
+        log_in_with_scram(&node, user).unwrap()
+    });
+    for (user, password) in [
+        ("changed", Some("new")),
+        ("removed", None),
+        ("added-again", None),
+        ("added-again", Some("secret")),
+    ] {
+        set_password(&node, user, password);
+    }
+    let is_served = |client: &mut Client| {
+        client.ask(&node, 12, &m::MetadataRequest::default());
+        client.response().is_some() && client.connection.should_close().is_none()
     };
-    assert_eq!(log_in("b"), Some(Ok(None)));
-    assert_eq!(log_in("a"), None, "a deleted user is let in, or refused without a pause");
+    assert_eq!(clients.each_mut().map(is_served), [true, false, false, true]);
+    assert!(is_served(&mut log_in_with_scram(&node, "added-again").unwrap()));
 }
 
 #[test]

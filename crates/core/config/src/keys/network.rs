@@ -156,7 +156,7 @@ broker_settings! {
         "max.connections.per.ip.overrides",
         Is(""),
         "Per-host overrides of `max.connections.per.ip`, as comma-separated `host:count` pairs. \
-         Hosts must be IP addresses; names are ignored with a warning.",
+         A host name is resolved at startup, and when the setting changes.",
     )
     .cluster_wide();
     pub MAX_CONNECTION_CREATION_RATE: i32 = KeyDef::int(

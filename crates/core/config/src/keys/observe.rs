@@ -72,15 +72,15 @@ broker_settings! {
     pub OTTLA_ADMIN_HOST_NAMES: Vec<String> = KeyDef::list(
         "ottla.admin.host.names",
         Is(""),
-        "Additional host names of the console, such as those of a proxy or a Kubernetes Service, \
-         as `host` or `host:port` exactly as in the browser's address bar. If any is set, every \
-         view requires authentication.",
+        "Additional host names of the console, and of a loopback `/metrics` or schema registry, such as \
+         those of a proxy or a Kubernetes Service, as `host` or `host:port` exactly as in the browser's address bar. If any is set, every \
+         view of the console requires authentication.",
     );
     pub OTTLA_ADMIN_TOKEN_PRINCIPAL: String = KeyDef::string(
         "ottla.admin.token.principal",
         Is("User:ANONYMOUS"),
-        "Principal whose ACLs apply to a user who opens the console with the link in the node's \
-         log. Only a node without password authentication logs that link.",
+        "Principal whose ACLs apply to a user who logs in to the console with the node's token. \
+         Only a node without password authentication has a token.",
     );
     pub OTTLA_SCHEMA_REGISTRY_LISTENER: String = KeyDef::string(
         "ottla.schema.registry.listener",

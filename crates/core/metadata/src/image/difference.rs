@@ -26,6 +26,8 @@ pub struct MetadataDelta {
     pub quotas: bool,
     /// Whether a finalized feature level changed.
     pub features: bool,
+    /// Whether a SCRAM credential changed.
+    pub scram: bool,
 }
 
 impl Image {
@@ -36,6 +38,7 @@ impl Image {
             topics: changed(&before.topics, &self.topics).copied().collect(),
             quotas: changed(&before.quotas, &self.quotas).next().is_some(),
             features: changed(&before.features, &self.features).next().is_some(),
+            scram: changed(&before.scram, &self.scram).next().is_some(),
             ..MetadataDelta::default()
         };
         for resource in changed(&before.configs, &self.configs) {

@@ -194,6 +194,23 @@ impl PrivateField for SaslNodes {
     }
 }
 
+/// Beside [`OtherCredentials`]: the responding node authenticates to other nodes with this user's SCRAM credential. The
+/// field has no content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NodeUser;
+
+impl PrivateField for NodeUser {
+    const TAG: u32 = super::NODE_USER;
+
+    fn encode(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn decode(_: &[u8]) -> Option<Self> {
+        Some(Self)
+    }
+}
+
 /// In OffsetFetch: a group's entry with the empty field gets this one with each committed offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OffsetAge {

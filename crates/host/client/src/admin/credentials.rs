@@ -11,7 +11,7 @@ use ottla_protocol::messages::describe_user_scram_credentials_request::UserName;
 use ottla_protocol::messages::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
-use ottla_protocol::private_tags::{OtherCredentials, PrivateField, SaslNodes};
+use ottla_protocol::private_tags::{NodeUser, OtherCredentials, PrivateField, SaslNodes};
 use ottla_security::sasl::{Hash, Mechanism};
 
 use crate::Cluster;
@@ -36,6 +36,8 @@ pub struct UserCredentials {
     has_report: bool,
     /// The number of valid delegation tokens that the user owns, has requested or may renew.
     tokens: u32,
+    /// The nodes that authenticate to other nodes with the user's SCRAM credential.
+    used_by: BTreeSet<i32>,
 }
 
 impl Cluster {
@@ -87,6 +89,7 @@ impl UserCredentials {
             let Some(own) = OtherCredentials::read(&result.unknown_tagged_fields) else { continue };
             checked.insert(*id);
             found.unchecked.extend(nodes);
+            found.used_by.extend(NodeUser::is_in(&result.unknown_tagged_fields).then_some(*id));
             found.tokens = found.tokens.max(own.tokens);
             for name in own.plain_listeners {
                 found.plain.entry(name).or_default().insert(*id);
@@ -104,6 +107,24 @@ impl UserCredentials {
     /// Whether the user is known to have a SCRAM credential.
     pub fn has_scram(&self) -> bool {
         self.scram.as_ref().is_some_and(|hashes| !hashes.is_empty())
+    }
+
+    /// Whether the user is known to have a login without SCRAM: a PLAIN password or a delegation token.
+    pub fn has_other_login(&self) -> bool {
+        !self.plain.is_empty() || self.tokens > 0
+    }
+
+    /// Says why the user's removal needs consent, if nodes authenticate as that user.
+    pub fn removal_risk(&self) -> Option<String> {
+        (!self.used_by.is_empty()).then(|| {
+            format!(
+                "user {} is the login of {} between nodes, so its removal would disconnect the cluster; give the nodes \
+                 another user first, or run `ottla user remove {} --allow-node-user`",
+                self.user,
+                nodes(&self.used_by),
+                shell_word(&self.user)
+            )
+        })
     }
 
     /// Whether any node reported its PLAIN users, which Kafka and earlier releases do not.

@@ -13,6 +13,7 @@ pub mod configs;
 pub mod credentials;
 pub mod dead_letter_topic;
 pub mod delegation_tokens;
+mod dynamic_keys;
 pub mod extents;
 pub mod group_listing;
 pub mod groups;

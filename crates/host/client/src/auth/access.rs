@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use ottla_security::jaas::{Module, Section};
-use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::Credentials;
+use ottla_security::sasl::{Hash, Mechanism};
 use rustls::ClientConfig;
 
 use crate::auth::token::Provider;
@@ -72,6 +72,9 @@ impl Access {
                 ));
             }
         };
+        if has_tls {
+            java::JvmOptions::from_env().check_revocation()?;
+        }
         let login = has_login.then(|| Login::new(settings)).transpose()?;
         let tls = has_tls.then(|| tls::config(settings)).transpose()?;
         Ok(Self { login, tls, ..Self::default() })
@@ -107,7 +110,15 @@ impl Access {
 
     /// Whether the login uses SCRAM, which never sends the password.
     pub fn uses_scram(&self) -> bool {
-        self.login.as_ref().is_some_and(|login| matches!(login.mechanism, Mechanism::Scram(_)))
+        self.scram_hash().is_some()
+    }
+
+    /// The hash function of a login with SCRAM.
+    pub fn scram_hash(&self) -> Option<Hash> {
+        match self.login.as_ref()?.mechanism {
+            Mechanism::Scram(hash) => Some(hash),
+            _ => None,
+        }
     }
 
     /// Returns the SASL credentials as `USER:PASSWORD` or `Bearer TOKEN`; `None` if HTTP cannot carry them.

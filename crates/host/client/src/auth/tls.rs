@@ -19,6 +19,13 @@ const PEM_SETTINGS: [(&str, &str, &str); 3] = [
     ("ssl.key.pem", "ssl.key.location", "ssl.keystore.key"),
 ];
 
+/// librdkafka's settings that restrict the servers that it accepts, and what Ottla's client lacks.
+const UNSUPPORTED: [(&str, &str); 3] = [
+    ("ssl.crl.location", "does not check revocation, and would accept a revoked certificate"),
+    ("ssl.curves.list", "cannot restrict the key exchange"),
+    ("ssl.sigalgs.list", "cannot restrict the signature algorithms"),
+];
+
 /// Builds the TLS configuration: the trusted CAs and the client certificate. Errors name the remedy.
 pub(crate) fn config(settings: &Properties) -> Result<Arc<ClientConfig>, String> {
     let verifies = settings.first(&["enable.ssl.certificate.verification"]);
@@ -29,6 +36,11 @@ pub(crate) fn config(settings: &Properties) -> Result<Arc<ClientConfig>, String>
              server's certificate"
                 .to_owned(),
         );
+    }
+    if let Some((key, why)) = UNSUPPORTED.iter().find(|(key, _)| settings.first(&[key]).is_some()) {
+        return Err(format!(
+            "{key} is not supported: Ottla {why}; remove the setting if you accept that"
+        ));
     }
     let java = to_java_settings(settings)?;
     // librdkafka uses `none` where Java uses an empty value.

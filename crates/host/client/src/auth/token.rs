@@ -181,7 +181,7 @@ impl Grant {
         let factor =
             factor.and_then(|text| text.parse::<f64>().ok()).filter(|part| part.is_finite());
         Ok(Self {
-            endpoint: Endpoint::new(url, module)?,
+            endpoint: Endpoint::new(url, module, settings)?,
             id: id.to_owned(),
             authorization: format!("Basic {basic}").into_bytes().into(),
             scope: find(&["sasl.oauthbearer.scope"], "scope").map(str::to_owned),

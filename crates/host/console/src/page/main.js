@@ -137,7 +137,7 @@ function logIn(session) {
       h("label", null, "Password",
         h("input", { name: "password", type: "password", autocomplete: "current-password", required: true })),
       h("button", { class: "main" }, "Log in"))
-    : [notice([`To log in, ${session.advice}. It contains `, h("code", null, "#token="), ". To stay at this address, paste the link here."]),
+    : [notice(`To log in, ${session.advice}. You can paste a token or a link here.`),
       h("form", { class: "bar", submit: enter }, field("Link or token", { name: "token", type: "password", required: true }),
         h("button", { class: "main" }, "Log in"))], status,
   session.may_look && h("p", null, h("button", { click: draw }, "Continue read-only")),

@@ -61,7 +61,7 @@ fn accepted_sockets_inherit_the_options_of_the_listener() {
     let listener = bind(&settings);
     let address = listener.local_addr();
     let _client = std::net::TcpStream::connect(address).unwrap();
-    let listening = listener.into_std();
+    let listening = listener.into_sockets().next().unwrap();
     listening.set_nonblocking(false).unwrap();
     let (accepted, _) = listening.accept().unwrap();
     let socket = socket2::SockRef::from(&accepted);

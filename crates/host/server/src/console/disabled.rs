@@ -14,12 +14,8 @@ use crate::error::StartError;
 use crate::status::NodeStatus;
 
 /// The settings that only the console reads.
-const SETTINGS: [&str; 4] = [
-    "ottla.admin.host.names",
-    "ottla.admin.token.principal",
-    "ottla.schema.registry.login",
-    "ottla.schema.registry.url",
-];
+const SETTINGS: [&str; 3] =
+    ["ottla.admin.token.principal", "ottla.schema.registry.login", "ottla.schema.registry.url"];
 
 const NOT_FOUND: &str = "page not found; this build lacks the feature console, and serves only health routes and /metrics\n";
 
@@ -41,13 +37,18 @@ impl Console {
         _listeners: Vec<Arc<Listener>>,
         _port: u16,
     ) -> Self {
-        let mut all = config.broker_listeners().iter().chain(config.controller_listeners());
+        let mut all = config.listeners();
         let is_secured = all.any(|listener| listener.protocol != SecurityProtocol::Plaintext);
         Self { is_protected: is_secured || status.broker.has_authorizer() }
     }
 
     /// Returns `None`: there is no console.
     pub(crate) fn url(&self, _address: SocketAddr) -> Option<String> {
+        None
+    }
+
+    /// Returns `None`: there is no console.
+    pub(crate) fn notice(&self, _address: SocketAddr) -> Option<super::ConsoleNotice> {
         None
     }
 

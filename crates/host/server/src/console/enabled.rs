@@ -1,6 +1,10 @@
 //! The web console: its routes, its view of this node, and the history that it shows.
 
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
 use std::net::SocketAddr;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread::Builder;
@@ -11,10 +15,11 @@ use axum::http::request::Parts;
 use bytes::Bytes;
 use ottla_broker::{Broker, Listener};
 use ottla_config::BrokerConfig;
-use ottla_console::{Host, Process, Sampler};
+use ottla_console::{Host, Process, Sampler, TOKEN_FILE};
+use ottla_local::AllowedHosts;
 use ottla_local::lag::LagCache;
 
-use super::socket_owner;
+use super::{ConsoleNotice, socket_owner};
 use crate::background::{BackgroundThread, StopSignal};
 use crate::error::StartError;
 use crate::host::host_name;
@@ -24,6 +29,8 @@ use crate::status::NodeStatus;
 #[derive(Clone)]
 pub(crate) struct Console {
     inner: Arc<ottla_console::Console>,
+    /// The file that has the token, which the log then must not show.
+    token_file: Option<PathBuf>,
 }
 
 impl Console {
@@ -37,23 +44,39 @@ impl Console {
         listeners: Vec<Arc<Listener>>,
         port: u16,
     ) -> Self {
-        let advertised = config.advertised_listeners().iter();
-        let names = advertised.map(|listener| listener.server.host.clone()).chain([host_name()]);
-        let names = names.filter(|name| !name.is_empty()).collect();
-        let host = Arc::clone(status) as _;
-        Self { inner: ottla_console::Console::new(&status.broker, host, listeners, (names, port)) }
+        let (host, hosts) = (Arc::clone(status) as _, AllowedHosts::new(config, &host_name()));
+        let inner = ottla_console::Console::new(&status.broker, host, listeners, (hosts, port));
+        let secret = inner.token().filter(|_| inner.is_protected());
+        let token_file = secret.map(|token| {
+            let path = Path::new(config.metadata_log_dir()).join(TOKEN_FILE);
+            if let Err(error) = write_token(&path, token) {
+                tracing::warn!(
+                    "failed to write {}: {error}; nobody can log in to the console until a restart",
+                    path.display()
+                );
+            }
+            path
+        });
+        Self { inner, token_file }
     }
 
     /// The console's URL on the admin listener at `address`, including its access token if it has one.
     pub(crate) fn url(&self, address: SocketAddr) -> Option<String> {
         let token = self.inner.token().map(|token| format!("#token={token}"));
-        // Browsers reject a wildcard address.
-        let address = if address.ip().is_unspecified() {
-            format!("localhost:{}", address.port())
-        } else {
-            address.to_string()
+        Some(base_url(address) + &token.unwrap_or_default())
+    }
+
+    /// Tells the log's readers where the console is, and how to log in.
+    pub(crate) fn notice(&self, address: SocketAddr) -> Option<ConsoleNotice> {
+        let text = match &self.token_file {
+            Some(path) => format!(
+                "its console's token is in {}; its console is at {}",
+                path.display(),
+                base_url(address)
+            ),
+            None => format!("its console is at {}", self.url(address)?),
         };
-        Some(format!("http://{address}/{}", token.unwrap_or_default()))
+        Some(ConsoleNotice { text, is_needed_to_log_in: self.inner.token().is_some() })
     }
 
     /// Adds the console's routes, and the response for unknown paths, to `router`.
@@ -66,6 +89,22 @@ impl Console {
     pub(crate) fn may_see_health_issues(&self, peer: SocketAddr, head: &Parts) -> bool {
         self.inner.may_see_health_issues(peer, head)
     }
+}
+
+fn base_url(address: SocketAddr) -> String {
+    // Browsers reject a wildcard address.
+    if address.ip().is_unspecified() {
+        return format!("http://localhost:{}/", address.port());
+    }
+    format!("http://{address}/")
+}
+
+/// Creates a new file, because an existing one may have another owner or mode.
+fn write_token(path: &Path, token: &str) -> io::Result<()> {
+    // If the removal fails, so does the creation.
+    let _ = fs::remove_file(path);
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    writeln!(file, "{token}")
 }
 
 /// Responds to the queries that the consoles of all nodes send to this node.

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
-use ottla_platform::{Errno, FileLock, is_unsupported};
+use ottla_platform::{Errno, FileLock, create_data_dir, is_unsupported};
 use ottla_storage::dirs::META_PROPERTIES;
 use ottla_storage::{DirEntry, Disk, DiskFile, OpenMode, Space, VolumeId};
 use parking_lot::Mutex;
@@ -233,9 +233,9 @@ impl Disk for RealDisk {
         self.create(path, || match self.reserve(path) {
             // A log's directory may use as much of the reserve as its records.
             Some(reserve) => {
-                reserve.spend(reserve.priority(&path.join("0.log")), || fs::create_dir_all(path))
+                reserve.spend(reserve.priority(&path.join("0.log")), || create_data_dir(path))
             }
-            None => fs::create_dir_all(path),
+            None => create_data_dir(path),
         })
     }
 

@@ -58,6 +58,7 @@ pub fn format_for_start(
     acls: &[Acl],
 ) -> Result<(), StartError> {
     crate::logging::init(&loaded.config);
+    super::foreign_content::check(loaded)?;
     let controller = loaded.config.advertised_controller_listeners();
     execute(&RealDisk::default(), &loaded.config, plan(loaded, voters)?, acls, controller)
 }

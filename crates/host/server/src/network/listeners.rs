@@ -50,7 +50,7 @@ impl Authentication {
     pub(crate) fn load(config: &BrokerConfig) -> Result<Self, StartError> {
         sasl::check_login_modules(config)?;
         let login_file = sasl::login_file()?;
-        let all = config.broker_listeners().iter().chain(config.controller_listeners());
+        let all = config.listeners();
         let loaded = all.map(|listener| LoadedSasl::load(config, listener, login_file.as_deref()));
         loaded.collect::<Result<_, _>>().map(Self)
     }
@@ -74,9 +74,19 @@ pub(crate) fn bind(
     let bind = |host| BoundListener::bind(host, server.port, &settings(config, name));
     // Another process may hold the port for IPv6 only.
     let dual_stack = also_binds_ipv6(config, listener).then(|| bind("").ok()).flatten();
-    dual_stack
-        .map_or_else(|| bind(&server.host), Ok)
-        .map_err(|error| StartError::Listen { listener: name.clone(), error })
+    let bound = dual_stack.map_or_else(|| bind(&server.host), Ok);
+    let mut bound = bound.map_err(|error| StartError::Listen { listener: name.clone(), error })?;
+    let is_for_local_clients =
+        server.host == "localhost" && config.broker_listeners().contains(listener);
+    if is_for_local_clients
+        && bound.local_addr().is_ipv4()
+        && let Err(error) = bound.add_ipv6_loopback(&settings(config, name))
+    {
+        tracing::warn!(
+            "clients that resolve localhost to ::1 reach another process, not listener {listener}: {error}"
+        );
+    }
+    Ok(bound)
 }
 
 /// Java binds both address families for `0.0.0.0`. An IPv6 listener on the same port (KIP-797) rules that out.
@@ -93,7 +103,7 @@ fn sharing_port<'a>(
     listener: &ottla_config::Listener,
 ) -> Option<&'a ottla_config::Listener> {
     let port = listener.server.port;
-    let mut all = config.broker_listeners().iter().chain(config.controller_listeners());
+    let mut all = config.listeners();
     all.find(|other| port != 0 && other.server.port == port && other.name != listener.name)
 }
 
@@ -188,6 +198,7 @@ pub(crate) fn controller_budget(config: &BrokerConfig) -> MemoryBudget {
 pub(crate) fn limits(
     config: &BrokerConfig,
     ip_rates: &IpRates,
+    per_ip_overrides: BTreeMap<IpAddr, u32>,
     listeners: &[ottla_config::Listener],
 ) -> ConnectionLimits {
     let windows = config.get(keys::QUOTA_WINDOW_NUM) - 1;
@@ -213,31 +224,12 @@ pub(crate) fn limits(
     ConnectionLimits {
         max: count(config.get(keys::MAX_CONNECTIONS)),
         per_ip: count(config.get(keys::MAX_CONNECTIONS_PER_IP)),
-        per_ip_overrides: per_ip_overrides(config),
+        per_ip_overrides,
         rate: creation(config.get(keys::MAX_CONNECTION_CREATION_RATE)),
         ip_rate: ip_rates.default.map(rate),
         ip_rates: ip_rates.by_ip.iter().map(|(ip, per_second)| (*ip, rate(*per_second))).collect(),
         listeners: listeners.iter().map(of_listener).collect(),
     }
-}
-
-fn per_ip_overrides(config: &BrokerConfig) -> BTreeMap<IpAddr, u32> {
-    let overrides = config.get(keys::MAX_CONNECTIONS_PER_IP_OVERRIDES);
-    let mut per_ip_overrides = BTreeMap::new();
-    for pair in overrides.split(',').filter(|pair| !pair.trim().is_empty()) {
-        let Some((host, count)) = pair.rsplit_once(':') else { continue };
-        let host = host.trim().trim_start_matches('[').trim_end_matches(']');
-        match (host.parse::<IpAddr>(), count.trim().parse()) {
-            (Ok(ip), Ok(count)) => {
-                per_ip_overrides.insert(ip, count);
-            }
-            _ => tracing::warn!(
-                "ignoring {pair} in max.connections.per.ip.overrides; specify the host as an IP \
-                 address"
-            ),
-        }
-    }
-    per_ip_overrides
 }
 
 fn settings(config: &BrokerConfig, listener: &str) -> Settings {

@@ -95,6 +95,7 @@ impl Layers {
             warnings,
             formats: false,
             advertises_reached: false,
+            has_default_host: false,
             gateway: None,
             cluster_id: None,
             credentials: Vec::new(),

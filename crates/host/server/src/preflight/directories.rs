@@ -22,6 +22,9 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), StartError> {
     let (config, disk) = (&loaded.config, RealDisk::default());
     let paths = all_dirs(config);
     let plan = plan(config, &paths)?;
+    if loaded.formats {
+        format::foreign_content::check(loaded)?;
+    }
     let dirs = match LogDirs::inspect(&disk, &plan) {
         Err(DirsError::Unformatted { .. }) if loaded.formats => return Ok(()),
         inspected => inspected.map_err(|error| with_advice(&disk, loaded, error))?.1,

@@ -61,6 +61,13 @@ pub(super) fn check_stored(config: &BrokerConfig) -> Result<String, StartError> 
     })
 }
 
+/// Adds the dynamic settings from the node's own copy of the metadata. [`check_stored`] reports an unreadable copy.
+pub(super) fn with_stored_settings(config: &BrokerConfig) -> BrokerConfig {
+    let image = stored_image(&RealDisk::default(), Path::new(config.metadata_log_dir()));
+    let [cluster, broker] = image.map(|image| dynamic_settings(config, &image)).unwrap_or_default();
+    config.with_dynamic(cluster, broker).0
+}
+
 /// Checks the dynamic settings of all brokers and of this one, and warns about those that have no effect.
 pub(super) fn check_dynamic(
     config: &BrokerConfig,

@@ -23,6 +23,8 @@ pub enum Verdict {
     Passed,
     /// The node starts and logs this warning.
     Warning,
+    /// The node starts in an existing cluster, but is less protected than its settings suggest.
+    Unsafe,
     /// The node does not start, or cannot use its remote storage.
     Failed,
     /// The check needs the node's files, secrets or addresses.

@@ -148,7 +148,7 @@ impl Process {
             return Err(StartError::Format(message));
         }
         starting.abort();
-        log_ready(&node, started);
+        log_ready(&node, loaded, started);
         manager.ready(&runtime);
         ready(&node);
         let _trimmer = start_trimmer().inspect_err(|error| {
@@ -177,23 +177,29 @@ fn start_trimmer() -> std::io::Result<BackgroundThread> {
     })
 }
 
-fn log_ready(node: &Node, started: Instant) {
+fn log_ready(node: &Node, loaded: &Loaded, started: Instant) {
     let addresses: Vec<_> =
         node.addresses().iter().map(|(name, at)| format!("{name} {at}")).collect();
-    let page = node.console().map(|at| format!("; its console is at {at}"));
+    let mut parts = vec![addresses.join(", ")];
+    if let Some((_, client)) = node.addresses().first().filter(|_| loaded.has_default_host) {
+        parts.push(format!(
+            "to accept remote clients without authentication, add --set listeners=PLAINTEXT://:{}",
+            client.port()
+        ));
+    }
+    let console = node.console_notice();
+    parts.extend(console.as_ref().map(|console| console.text.clone()));
     tracing::info!(
-        "ready after {} ms: node {} of cluster {} listens on {}{}",
+        "ready after {} ms: node {} of cluster {} listens on {}",
         started.elapsed().as_millis(),
         node.broker().node_id(),
         node.broker().cluster_id(),
-        addresses.join(", "),
-        page.unwrap_or_default()
+        parts.join("; ")
     );
-    // A link with a token is the only way to log in.
     if !tracing::enabled!(tracing::Level::INFO)
-        && let Some(link) = node.console().filter(|link| link.contains('#'))
+        && let Some(console) = console.filter(|console| console.is_needed_to_log_in)
     {
-        tracing::info!(target: logging::LOGIN_LINK, "the node is ready; its console is at {link}");
+        tracing::info!(target: logging::LOGIN_LINK, "the node is ready; {}", console.text);
     }
 }
 

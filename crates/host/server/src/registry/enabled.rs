@@ -6,16 +6,18 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{ConnectInfo, Request, State};
-use axum::response::Response;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
 use ottla_config::{BrokerConfig, SecurityProtocol, keys};
 use ottla_metadata::names::{is_internal_topic, validate_topic_name};
 use ottla_registry::{Registry, Security};
 use rustls::pki_types::CertificateDer;
+use serde_json::json;
 
 use super::{address, invalid};
 use crate::descriptors::Descriptors;
 use crate::error::StartError;
-use crate::http::{self, ListenerThread};
+use crate::http::{self, HostCheck, ListenerThread};
 use crate::network::listeners::Binding;
 use crate::security::tls;
 use crate::status::NodeStatus;
@@ -71,7 +73,10 @@ impl RegistryListener {
                 "the schema registry receives passwords and tokens unencrypted; use SASL_SSL for listener {name}"
             );
         }
-        let router = Router::new().fallback(respond).with_state(Arc::clone(&registry));
+        let is_open = tls.is_none() && !config.requires_authentication(name);
+        let hosts =
+            if is_open { HostCheck::on_loopback(&config, local) } else { HostCheck::default() };
+        let router = Router::new().fallback(respond).with_state((Arc::clone(&registry), hosts));
         let serve = async move {
             ottla_platform::register_thread_heap();
             tokio::spawn(async move { registry.run().await });
@@ -90,10 +95,15 @@ impl RegistryListener {
 }
 
 async fn respond(
-    State(registry): State<Arc<Registry>>,
+    State((registry, hosts)): State<(Arc<Registry>, HostCheck)>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     mut request: Request,
 ) -> Response {
+    if let Err(message) = hosts.check(request.headers()) {
+        let body = json!({"error_code": 403, "message": message}).to_string();
+        return (StatusCode::FORBIDDEN, [(header::CONTENT_TYPE, "application/json")], body)
+            .into_response();
+    }
     let certificate = request.extensions_mut().remove::<Arc<CertificateDer<'static>>>();
     registry.respond(peer, certificate.as_deref().map(|certificate| &**certificate), request).await
 }
@@ -147,12 +157,11 @@ fn security_listener(config: &BrokerConfig) -> Result<&str, StartError> {
         .iter()
         .filter(|listener| named.is_empty() || listener.name.eq_ignore_ascii_case(named));
     let best = candidates.min_by_key(|ottla_config::Listener { name, protocol, .. }| {
-        let has_tls = matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl);
         (
-            !ottla_local::requires_authentication(config, name),
+            !config.requires_authentication(name),
             name == config.inter_broker_listener(),
             has_only_kerberos(config, name),
-            !has_tls,
+            !protocol.has_tls(),
         )
     });
     best.map(|listener| &*listener.name)

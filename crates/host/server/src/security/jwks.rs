@@ -38,7 +38,11 @@ impl Jwks {
         let refresh_ms = number("sasl.oauthbearer.jwks.endpoint.refresh.ms").unwrap_or_default();
         Ok(Self {
             name: format!("the JWKS at {}", config.redact(&http::without_credentials(url))),
-            endpoint: Endpoint::new(url, sasl.bearer_module())?,
+            endpoint: Endpoint::new(
+                url,
+                sasl.bearer_module(),
+                &ottla_client::properties::Properties::default(),
+            )?,
             refresh: Duration::from_millis(refresh_ms.clamp(1000, i32::MAX.into()).unsigned_abs()),
             backoff: Backoff::read("sasl.oauthbearer.jwks.endpoint.retry.backoff", number),
         })

@@ -1,5 +1,6 @@
 //! Sets up SASL on the listeners: reads the JAAS file, and loads and reloads JWKS files and Kerberos keytabs.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
@@ -45,7 +46,8 @@ pub(crate) fn check_login_modules(config: &BrokerConfig) -> Result<(), StartErro
     }
     let mechanism = Mechanism::from_name(config.get(keys::SASL_MECHANISM_CONTROLLER_PROTOCOL));
     let listener = config.controller_listener_names().first();
-    let listener = listener.filter(|name| config.protocol(name).is_some_and(has_sasl));
+    let listener =
+        listener.filter(|name| config.protocol(name).is_some_and(SecurityProtocol::has_sasl));
     if let (Some(listener), Some(mechanism)) = (listener, mechanism) {
         login_modules(config, (listener, mechanism), login_file()?.as_deref(), &java::property)
             .map_err(|error| failed(error.to_string()))?;
@@ -53,15 +55,41 @@ pub(crate) fn check_login_modules(config: &BrokerConfig) -> Result<(), StartErro
     Ok(())
 }
 
-fn has_sasl(protocol: SecurityProtocol) -> bool {
-    matches!(protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
+/// The SCRAM users as which this node authenticates to other nodes.
+pub(crate) fn node_users(config: &BrokerConfig) -> BTreeSet<String> {
+    let file = login_file().unwrap_or_default();
+    let controller = config.controller_listener_names().first().map_or("", String::as_str);
+    let user = |(listener, mechanism): (&str, &str)| {
+        config.protocol(listener).filter(|protocol| protocol.has_sasl())?;
+        let mechanism =
+            Mechanism::from_name(mechanism).filter(|it| matches!(it, Mechanism::Scram(_)))?;
+        let section =
+            login_modules(config, (listener, mechanism), file.as_deref(), &java::property)
+                .ok()??;
+        Some(section.for_client(mechanism)?.option("username")?.to_owned())
+    };
+    let logins = [
+        (config.inter_broker_listener(), config.get(keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL)),
+        (controller, config.get(keys::SASL_MECHANISM_CONTROLLER_PROTOCOL)),
+    ];
+    logins.into_iter().filter_map(user).collect()
+}
+
+/// The settings of each SASL listener, without its keys and passwords. Omits a listener whose settings prevent startup.
+pub(crate) fn settings_of_listeners(config: &BrokerConfig) -> Vec<(&str, Sasl)> {
+    let machine = Machine { login_file: Some(EVERY_MODULE), realm: None };
+    let names = config
+        .listeners()
+        .filter(|listener| listener.protocol.has_sasl())
+        .map(|listener| listener.name.as_str());
+    names.filter_map(|name| Some((name, Sasl::new(config, name, machine).ok()?))).collect()
 }
 
 /// Checks the settings of all SASL listeners as far as that needs no file.
 pub(crate) fn check_settings(config: &BrokerConfig) -> Result<(), StartError> {
-    let listeners = config.broker_listeners().iter().chain(config.controller_listeners());
+    let listeners = config.listeners();
     for name in
-        listeners.filter(|listener| has_sasl(listener.protocol)).map(|listener| &listener.name)
+        listeners.filter(|listener| listener.protocol.has_sasl()).map(|listener| &listener.name)
     {
         let failed = |error: String| StartError::LogIn { listener: name.clone(), error };
         let machine = Machine { login_file: Some(EVERY_MODULE), realm: None };
@@ -104,7 +132,7 @@ impl LoadedSasl {
         listener: &ottla_config::Listener,
         login_file: Option<&str>,
     ) -> Result<Option<Self>, StartError> {
-        if !has_sasl(listener.protocol) {
+        if !listener.protocol.has_sasl() {
             return Ok(None);
         }
         let name = &listener.name;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use ottla_client::java;
+use ottla_client::java::{Definition, JvmOptions};
 use ottla_config::{BrokerConfig, SecurityProtocol};
 use ottla_net::ListenerTls;
 use ottla_security::tls::{CertificateRequests, Expiry, MappingRules, TlsError};
@@ -101,7 +101,7 @@ impl TlsKeys {
             listeners.push(entry.map_err(|error| start_error(config, usage, &error))?);
         }
         if !listeners.is_empty() {
-            check_system_properties(&java::property).map_err(StartError::Tls)?;
+            check_system_properties(&JvmOptions::from_env()).map_err(StartError::Tls)?;
         }
         let standing = Standing { peers: Peers::configured(config), is_starting: false };
         Ok(Self { listeners, standing: Mutex::new(standing) })
@@ -173,22 +173,20 @@ impl TlsKeys {
     }
 }
 
-/// Checks the Java TLS restrictions in `KAFKA_OPTS`, which Ottla does not apply. Fails if revocation checking
-/// is on, and warns about the other restrictions.
-fn check_system_properties(property: &dyn Fn(&str) -> Option<String>) -> Result<(), String> {
-    const REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
-    if property(REVOCATION).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
-        return Err(format!(
-            "KAFKA_OPTS has -D{REVOCATION}=true, but Ottla does not check revocation and would \
-             accept revoked certificates. Deny their principals with ACLs, then remove the property"
-        ));
-    }
-    let ignored = ["java.security.properties", "jdk.tls.namedGroups", "jdk.tls.server.protocols"];
-    for name in ignored.into_iter().filter(|name| property(name).is_some()) {
-        tracing::warn!(
-            "-D{name} in KAFKA_OPTS has no effect; restrict TLS with ssl.enabled.protocols and \
-             ssl.cipher.suites"
-        );
+/// Checks the JVM's restrictions of TLS, which Ottla does not apply. Fails if revocation checking is on, and warns about
+/// the choices of algorithms.
+fn check_system_properties(options: &JvmOptions) -> Result<(), String> {
+    options.check_revocation()?;
+    for choice in
+        ["namedGroups", "server.protocols", "server.cipherSuites", "server.SignatureSchemes"]
+    {
+        if let Some(Definition { variable, .. }) = options.definition(&format!("jdk.tls.{choice}"))
+        {
+            tracing::warn!(
+                "-Djdk.tls.{choice} in {variable} has no effect; restrict TLS with ssl.enabled.protocols and \
+                 ssl.cipher.suites"
+            );
+        }
     }
     Ok(())
 }

@@ -32,6 +32,7 @@ use crate::network::acceptor::BrokerAcceptor;
 use crate::network::listeners::{self, Binding, Bindings};
 use crate::preflight::{self, Prepared};
 use crate::registry::RegistryListener;
+use crate::security::sasl;
 use crate::security::tls::{KeyWatcher, TlsKeys};
 use crate::status::NodeStatus;
 use crate::testing::Fixture;
@@ -85,7 +86,7 @@ fn prepare(
     fixture: Option<&Fixture>,
     runtime: &Runtime,
 ) -> Result<(Supervisor, Resources), StartError> {
-    let config = Arc::new(loaded.config.clone());
+    let config = Arc::new(preflight::review(&loaded.config));
     let clock = Clock::start();
     let Prepared { keys, bound, admin, registry, format } = preflight::prepare(loaded)?;
     lifecycle::check_running(fail_stop)?;
@@ -164,6 +165,7 @@ fn launch(
     })?;
     broker.set_fixture(is_fixture);
     set_sasl_listeners(&broker, &bound);
+    broker.set_node_users(sasl::node_users(&config));
     let status = NodeStatus::new(&broker, &services.net, &keys, is_ready, &env.audit);
     env.set_health_monitor(&status.health);
     env.console.set(&status);

@@ -5,6 +5,7 @@ mod cluster;
 #[cfg(target_os = "linux")]
 mod limits;
 mod offboarding;
+mod protection;
 mod validation;
 
 use std::net::TcpStream;
@@ -47,9 +48,10 @@ impl Node {
             "listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
             "ottla.admin.listener=127.0.0.1:0",
             "offsets.topic.num.partitions=1",
-            "super.users=User:ANONYMOUS;User:root",
         ];
-        for setting in always.iter().chain(settings) {
+        let super_users =
+            settings.contains(&AUTHORIZER).then_some(&"super.users=User:ANONYMOUS;User:root");
+        for setting in always.iter().chain(super_users).chain(settings) {
             command.args(["--set", setting]);
         }
         let mut node = Self::spawn(&mut command, home, String::new());
@@ -109,7 +111,11 @@ impl Node {
     }
 
     fn token(&self) -> Value {
-        json!({"token": self.process.logged("#token=", '\n')})
+        if self.log().contains("#token=") {
+            return json!({"token": self.process.logged("#token=", '\n')});
+        }
+        let file = self.process.logged("token is in ", ';');
+        json!({"token": std::fs::read_to_string(file).unwrap().trim()})
     }
 }
 

@@ -136,6 +136,13 @@ async fn execute(command: Command, cluster: &mut Cluster, out: &mut Out) -> Outc
         }
         Command::Get { kind, name, keys } => get(kind, &name, &keys, cluster, out).await,
         Command::Set { kind, name, settings, allow_below_min_isr } => {
+            if kind == TypeArg::Broker {
+                let keys: Vec<&str> = settings.iter().map(|(key, _)| key.as_str()).collect();
+                cluster
+                    .check_dynamic_keys(&kind.resource(&name), &keys)
+                    .await
+                    .map_err(Failure::Failed)?;
+            }
             let changes: Vec<_> =
                 settings.into_iter().map(|(key, value)| AlterConfigOp::Set(key, value)).collect();
             if !allow_below_min_isr {

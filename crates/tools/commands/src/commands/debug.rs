@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::{Format, Out, array};
-use crate::shared::admin_listener::{Admin, local_address};
+use crate::shared::admin_listener::{Admin, AdminTarget, local_address};
 use crate::shared::servers::Selection;
 use crate::shared::servers::Servers;
 
@@ -99,7 +99,7 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
         archive.append_data(&mut header, format!("ottla-debug/{name}"), bytes).map_err(cannot)
     };
     let run = |words: &str| {
-        let output = run_self(&servers, admin.as_ref().map_or("", |(address, _)| address), words);
+        let output = run_self(&servers, admin.as_ref(), words);
         output.unwrap_or_else(|error| {
             warn_incomplete(words, &error);
             format!("{words}: {error}\n").into_bytes()
@@ -116,8 +116,7 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
     for id in brokers {
         put(&format!("broker-{id}.json"), &run(&format!("config list broker {id} -o json")))?;
     }
-    for (name, page) in admin.iter().flat_map(|(address, credentials)| pages(address, *credentials))
-    {
+    for (name, page) in admin.iter().flat_map(pages) {
         let page = page.inspect_err(|failure| warn_incomplete(name, failure));
         put(name, page.unwrap_or_else(|failure| format!("{failure}\n")).as_bytes())?;
     }
@@ -154,11 +153,16 @@ fn create(path: &Path) -> io::Result<Box<dyn Write>> {
 }
 
 /// Runs an `ottla` subcommand, and returns its output or error message.
-fn run_self(servers: &Selection, admin: &str, words: &str) -> io::Result<Vec<u8>> {
+fn run_self(
+    servers: &Selection,
+    admin: Option<&AdminTarget<'_>>,
+    words: &str,
+) -> io::Result<Vec<u8>> {
     let mut command = Process::new(std::env::current_exe()?);
     command.args(words.split(' ')).stdin(Stdio::null());
-    if words.starts_with("doctor") {
-        command.args(["--admin", admin]);
+    // The option would make `doctor` trust the default address with the password.
+    if words.starts_with("doctor") && admin.is_none_or(|admin| admin.is_named) {
+        command.args(["--admin", admin.map_or("", |admin| &admin.address)]);
     }
     servers.pass_to(&mut command);
     let done = command.output()?;
@@ -180,10 +184,12 @@ fn ids(output: &[u8]) -> Vec<i64> {
 }
 
 /// Fetches [`PAGES`], and returns each result with its file name. Logs in first if details are redacted.
-fn pages(address: &str, credentials: Option<&Path>) -> Vec<(&'static str, Outcome<String>)> {
+fn pages(target: &AdminTarget<'_>) -> Vec<(&'static str, Outcome<String>)> {
     // Continue without the client configuration if it is unreadable; the bundle's other files show the error.
-    let admin = Admin::new(address, credentials).or_else(|_| Admin::new(address, None));
-    let admin = admin.inspect_err(|failure| warn_incomplete(address, failure));
+    let anonymous =
+        AdminTarget { address: target.address.clone(), is_named: target.is_named, settings: None };
+    let admin = Admin::new(target).or_else(|_| Admin::new(&anonymous));
+    let admin = admin.inspect_err(|failure| warn_incomplete(&target.address, failure));
     let Ok(mut admin) = admin else { return Vec::new() };
     let troubles = admin.page("troubles").unwrap_or_default();
     admin.log_in_for_details(&serde_json::from_str(&troubles).unwrap_or_default());

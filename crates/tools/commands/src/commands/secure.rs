@@ -121,7 +121,7 @@ fn node(dir: &Path, port: u16, passwords: &Passwords) -> String {
         ("process.roles", "broker,controller".to_owned()),
         ("node.id", "1".to_owned()),
         ("log.dirs", path(DATA)),
-        ("listeners", format!("CLIENTS://:{port},CONTROLLER://localhost:{controller}")),
+        ("listeners", format!("CLIENTS://localhost:{port},CONTROLLER://localhost:{controller}")),
         ("advertised.listeners", format!("CLIENTS://localhost:{port}")),
         ("controller.quorum.bootstrap.servers", format!("localhost:{controller}")),
         ("controller.listener.names", "CONTROLLER".to_owned()),

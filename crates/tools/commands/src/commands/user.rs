@@ -29,8 +29,8 @@ Examples:
   ottla user remove alice
 
 Clients authenticate with sasl.mechanism=SCRAM-SHA-512 or SCRAM-SHA-256. Grant permissions with
-`ottla acl`. `add` and `remove` warn if another credential of the user stays valid, such as a PLAIN
-password.";
+`ottla acl`. If another credential of the user stays valid, such as a PLAIN password or a delegation
+token, `add` warns, and `remove` exits with 1 after it has deleted the SCRAM credentials.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -47,11 +47,14 @@ enum Command {
     List,
     /// Add a user or change a password
     Add(AddArgs),
-    /// Remove a user; the user's ACLs are kept
+    /// Remove a user and close its connections; the user's ACLs are kept
     Remove {
         /// User name
         #[arg(value_name = "NAME")]
         user: String,
+        /// Remove the user even if nodes authenticate to each other as that user
+        #[arg(long)]
+        allow_node_user: bool,
     },
 }
 
@@ -94,7 +97,9 @@ pub(crate) fn run(args: &UserArgs) -> Outcome {
             let password = password.unwrap_or_else(|| Secret::from(""));
             set(add, &password, cluster, out).await
         }
-        Command::Remove { user } => remove(user, cluster, out).await,
+        Command::Remove { user, allow_node_user } => {
+            remove(user, *allow_node_user, cluster, out).await
+        }
     })
 }
 
@@ -158,24 +163,39 @@ fn warn(before: &UserCredentials, changed: &[Hash]) {
     }
 }
 
-async fn remove(user: &str, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+async fn remove(
+    user: &str,
+    allow_node_user: bool,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome {
     let found = cluster.describe_user_scram_credentials(Some(user)).await?;
-    let hashes: Vec<_> =
+    let mut hashes: Vec<_> =
         found.iter().flat_map(|(_, all)| all).filter_map(|credential| credential.hash).collect();
+    // Users who remove themselves lose their connection with its credential, so that one goes last.
+    hashes.sort_by_key(|hash| Some(*hash) == cluster.target.access.scram_hash());
     let before = cluster.find_credentials(user).await;
     if hashes.is_empty() {
         warn(&before, &hashes);
         let text = format!("user {user} does not exist; run `ottla user list` to list users");
         return Err(Failure::NotFound(text));
     }
+    if let Some(risk) = before.removal_risk().filter(|_| !allow_node_user) {
+        return Err(Failure::Failed(risk));
+    }
     for (done, hash) in hashes.iter().enumerate() {
         let result = cluster.alter_user_scram_credentials(user, Vec::new(), vec![*hash]).await;
         result.inspect_err(|_| report_partial("deleted", hashes.iter().take(done)))?;
     }
     warn(&before, &hashes);
+    if before.has_other_login() {
+        return Err(Failure::Failed(format!(
+            "deleted the SCRAM credentials of user {user}, but the user can still log in; follow the warnings above"
+        )));
+    }
     out.report(&json!({"user": user}), || {
         format!(
-            "Removed user {}. Existing connections stay open, and the user's ACLs are kept; see \
+            "Removed user {}. Ottla closes its connections at their next request. Its ACLs are kept; see \
              `ottla acl list {}`",
             escape(user),
             shell_word(user)

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_config::Kind;
+use ottla_config::{Kind, near_miss};
 
 use super::defaults::{Settings, list};
 use super::security::{Variables, is_any, is_variable};
@@ -38,6 +38,8 @@ pub(super) struct Environment {
     pub(super) quorum: Variables,
     /// Messages about variables that have no effect.
     pub(super) notes: Vec<String>,
+    /// The variables that misspell a security or durability setting, each with its problem.
+    pub(super) near_misses: Settings,
 }
 
 /// Ignored variables, grouped by reason. A `*` matches any text.
@@ -93,6 +95,8 @@ const WITHOUT_EFFECT: [(&str, &[&str]); 7] = [
         &["KAFKA_SKIP_KRAFT_STORAGE_INIT"],
     ),
 ];
+
+const NO_SUCH_SETTING: &str = "do not match any Kafka 4.4 broker setting";
 
 /// Variables that only describe an image, or that the start scripts apply.
 const OF_IMAGES: [&str; 5] =
@@ -188,6 +192,10 @@ impl Environment {
             return None;
         }
         if let Some(why) = ignore_reason(name, value) {
+            let is_misspelled = why == NO_SUCH_SETTING && !value.trim().is_empty();
+            if let Some(problem) = near_miss(&key_of(name)).filter(|_| is_misspelled) {
+                self.near_misses.insert(name.to_owned(), format!("{name}: {problem}"));
+            }
             return Some(why);
         }
         let key = key_of(name);
@@ -356,7 +364,7 @@ fn ignore_reason(name: &str, value: &str) -> Option<&'static str> {
     } else if is_key(&key) || key.is_empty() {
         None
     } else {
-        Some("do not match any Kafka 4.4 broker setting")
+        Some(NO_SUCH_SETTING)
     }
 }
 

@@ -213,7 +213,9 @@ fn check_id(settings: &Settings) -> Result<(), String> {
 }
 
 fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
-    let (config, warnings) = load(text, environment)?;
+    let (mut config, warnings) = load(text, environment)?;
+    let unused_users = security::unused_users(&config, &environment.security);
+    config.add_unsafe_settings(environment.near_misses.clone().into_iter().chain(unused_users));
     let gateway = host::gateway();
     if gateway.is_some() {
         print_network_notes(&config, text);
@@ -234,6 +236,7 @@ fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
         warnings,
         formats: true,
         advertises_reached: false,
+        has_default_host: false,
         gateway,
         cluster_id: environment.cluster_id.clone(),
         credentials,

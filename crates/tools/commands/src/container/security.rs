@@ -174,12 +174,28 @@ fn use_node_user(settings: &mut Settings) -> Outcome {
             )));
         }
     }
+    if list(settings, "authorizer.class.name").is_empty() {
+        return Ok(());
+    }
     let super_users = settings.entry("super.users".to_owned()).or_default();
     if !super_users.is_empty() && !super_users.ends_with(';') {
         super_users.push(';');
     }
     super_users.push_str(&principal::user(NODE_USER));
     Ok(())
+}
+
+/// Returns the name and the problem of [`USERS_DIR`], if no listener authenticates its users.
+pub(super) fn unused_users(
+    config: &BrokerConfig,
+    variables: &Variables,
+) -> Option<(String, String)> {
+    variables.get(USERS_DIR).ok()??;
+    let has_sasl = config.listeners().any(|listener| listener.protocol.has_sasl());
+    let problem =
+        "has no effect, because no listener uses SASL; change KAFKA_LISTENER_SECURITY_PROTOCOL_MAP";
+    (!has_sasl && config.is_broker())
+        .then(|| (USERS_DIR.to_owned(), format!("{USERS_DIR} {problem}")))
 }
 
 /// The initial ACLs of a new cluster.
@@ -256,8 +272,11 @@ fn mounted_keys(settings: &mut Settings, variables: &Variables, folders: &Folder
         ("ssl.keystore.type", kind.to_uppercase()),
         ("ssl.truststore.type", kind.to_uppercase()),
         ("ssl.truststore.location", text(&trusted)),
-        ("ssl.client.auth", "required".to_owned()),
     ];
+    // The setting does not apply to SASL_SSL.
+    if protocols(settings).iter().any(|(_, protocol)| *protocol == SecurityProtocol::Ssl) {
+        found.push(("ssl.client.auth", "required".to_owned()));
+    }
     if is_pem {
         let file = |name: &str| read("KAFKA_TLS_TYPE", &folder.join(name));
         found.push(("ssl.keystore.key", file("kafka.keystore.key")?));

@@ -9,10 +9,12 @@ use serde_json::{Value, json};
 use ureq::http::{Response, StatusCode, header};
 use ureq::{Agent, Body};
 
+use super::messages::warn;
+use crate::client::text::shell_word;
 use crate::failure::{Failure, Outcome};
 use crate::properties::Properties;
 
-/// The environment variable for the console token, which a node logs if it has no password login.
+/// The environment variable for the console token, which a node creates if it has no password login.
 const TOKEN_VARIABLE: &str = "OTTLA_CONSOLE_TOKEN";
 /// The timeout of one HTTP request.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -24,40 +26,112 @@ pub(crate) fn local_address() -> String {
     format!("127.0.0.1:{}", port.unwrap_or(9644))
 }
 
+/// The admin listener that a command uses.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct AdminTarget<'a> {
+    pub(crate) address: String,
+    /// Whether the user has named the address. Any local program may hold the default one.
+    pub(crate) is_named: bool,
+    /// The client configuration, which may hold a password.
+    pub(crate) settings: Option<&'a Path>,
+}
+
+impl AdminTarget<'_> {
+    /// Says why the password of `settings` must not go to this listener, which has no TLS.
+    fn password_risk(&self, settings: &Properties) -> Option<String> {
+        let has = |keys: &[&str], part: &str| {
+            settings.first(keys).is_some_and(|it| it.to_ascii_uppercase().contains(part))
+        };
+        let has_tls = has(&["security.protocol"], "SSL");
+        let address = &self.address;
+        if !is_loopback(address) {
+            let port = address.rsplit(':').next().unwrap_or_default();
+            return (has_tls || has(&["sasl.mechanism", "sasl.mechanisms"], "SCRAM")).then(|| {
+                format!(
+                    "the password would cross the network to {address} unencrypted; forward the port with `ssh -L \
+                     9644:127.0.0.1:{port} NODE`, and run `{}`",
+                    this_command_with("127.0.0.1:9644")
+                )
+            });
+        }
+        (has_tls && !self.is_named).then(|| {
+            format!(
+                "any local program could listen at {address}, and would get the password unencrypted; if the node listens \
+                 there, run `{}`",
+                this_command_with(address)
+            )
+        })
+    }
+}
+
+fn is_loopback(address: &str) -> bool {
+    address.to_socket_addrs().is_ok_and(|mut all| all.all(|one| one.ip().is_loopback()))
+}
+
+/// The running command with another `--admin`.
+fn this_command_with(address: &str) -> String {
+    let mut words = vec!["ottla".to_owned()];
+    let mut arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+    while let Some(word) = arguments.next() {
+        if word == "--admin" {
+            arguments.next();
+        } else if !word.starts_with("--admin=") {
+            words.push(shell_word(&word).into_owned());
+        }
+    }
+    format!("{} --admin {address}", words.join(" "))
+}
+
 /// A client of a node's admin listener. Dropping it logs out.
 pub(crate) struct Admin {
     agent: Agent,
     address: String,
     /// The JSON body to send when logging in: a token, or a user and password.
     credentials: Option<Value>,
+    /// Why the user's password is not among the credentials.
+    password_risk: Option<String>,
     cookie: Option<String>,
 }
 
 impl Admin {
-    /// Creates a client for `address`. `settings` is the `--client-config` file, which may hold a password.
-    pub(crate) fn new(address: &str, settings: Option<&Path>) -> Outcome<Self> {
-        let settings = settings.map(|path| Properties::read(path)?.resolved()).transpose()?;
+    /// Creates a client, which logs in only when it has to.
+    pub(crate) fn new(target: &AdminTarget<'_>) -> Outcome<Self> {
+        let settings =
+            target.settings.map(|path| Properties::read(path)?.resolved()).transpose()?;
+        let settings = settings.unwrap_or_default();
         let token = std::env::var(TOKEN_VARIABLE).ok().filter(|token| !token.is_empty());
-        let credentials =
-            token.map(|token| json!({"token": token})).or_else(|| password(&settings?));
+        let password = password(&settings).filter(|_| token.is_none());
+        let password_risk = password.as_ref().and_then(|_| target.password_risk(&settings));
+        let credentials = token
+            .map(|token| json!({"token": token}))
+            .or(password.filter(|_| password_risk.is_none()));
+        // A redirect could lead the credentials to another address.
         let config = Agent::config_builder()
             .timeout_global(Some(TIMEOUT))
             .http_status_as_error(false)
+            .max_redirects(0)
             .proxy(None)
             .build();
-        Ok(Self { agent: config.into(), address: address.to_owned(), credentials, cookie: None })
+        Ok(Self {
+            agent: config.into(),
+            address: target.address.clone(),
+            credentials,
+            password_risk,
+            cookie: None,
+        })
     }
 
     /// Logs in if `troubles`, the node's `/troubles` response, is redacted. Returns whether it logged in.
     /// Credentials go only to loopback addresses: the listener has no TLS, and the user did not ask to log
     /// in.
     pub(crate) fn log_in_for_details(&mut self, troubles: &Value) -> bool {
-        let is_local = |address: &str| {
-            address.to_socket_addrs().is_ok_and(|mut all| all.all(|one| one.ip().is_loopback()))
-        };
-        troubles.get("redacted") == Some(&Value::Bool(true))
-            && is_local(&self.address)
-            && self.log_in().is_ok_and(|has_session| has_session)
+        if troubles.get("redacted") != Some(&Value::Bool(true)) {
+            return false;
+        }
+        if let Some(risk) = &self.password_risk {
+            warn(&format!("continuing without a login, so the node hides details: {risk}"));
+        }
+        is_loopback(&self.address) && self.log_in().is_ok_and(|has_session| has_session)
     }
 
     /// Fetches a response body, whatever the HTTP status.
@@ -72,11 +146,14 @@ impl Admin {
         if response.status() != StatusCode::UNAUTHORIZED {
             return read(response);
         }
+        if let Some(risk) = &self.password_risk {
+            return Err(Failure::Access(format!("the console requires a login, but {risk}")));
+        }
         if !self.log_in()? {
             return Err(Failure::Access(format!(
                 "the console at {} requires authentication; provide a user and password with \
-                 --client-config, or set {TOKEN_VARIABLE} to the token from the console link in \
-                 the node's log",
+                 --client-config, or set {TOKEN_VARIABLE} to the console's token; the node's log says \
+                 where that is",
                 self.address
             )));
         }

@@ -40,7 +40,7 @@ impl ConfigArgs {
             config: self.config.clone(),
             overrides: self.overrides.clone(),
             data_dir: self.data_dir.clone(),
-            format: false,
+            ..Options::default()
         }
     }
 }

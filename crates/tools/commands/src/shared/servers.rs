@@ -10,6 +10,7 @@ use std::time::Duration;
 use clap::builder::TypedValueParser;
 use clap::parser::ValueSource;
 
+use super::admin_listener::AdminTarget;
 use crate::client::{Access, Target};
 use crate::failure::{Failure, Outcome, print_error};
 use crate::profiles::{Profiles, bootstrap_servers};
@@ -217,21 +218,26 @@ impl Selection {
     }
 
     /// The admin listener to use, which is the `named` one, the profile's, or without a profile the `local` one.
-    /// Also returns the client configuration to log in with, unless the listener is foreign to the profile.
+    /// It has the client configuration to log in with, unless the listener is foreign to the profile.
     pub(crate) fn admin_listener(
         &self,
         named: Option<&str>,
         local: &str,
-    ) -> Outcome<(String, Option<&Path>)> {
+    ) -> Outcome<AdminTarget<'_>> {
         if self.profile.is_none() {
-            return Ok((named.unwrap_or(local).to_owned(), self.file.as_deref()));
+            let address = named.unwrap_or(local).to_owned();
+            return Ok(AdminTarget {
+                address,
+                is_named: named.is_some(),
+                settings: self.file.as_deref(),
+            });
         }
         let settings = self.settings()?;
         let own = settings.first(&[ADMIN_LISTENER]);
         let address = self.or_local(named.or(own), ADMIN_LISTENER, local)?;
         let is_trusted = own == Some(address) || self.is_profile_flag;
         let file = if is_trusted { self.file.as_deref() } else { None };
-        Ok((address.to_owned(), file))
+        Ok(AdminTarget { address: address.to_owned(), is_named: true, settings: file })
     }
 
     /// Falls back to the `local` address, except for a profile, which may stand for another cluster.

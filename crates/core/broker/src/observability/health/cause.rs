@@ -117,6 +117,8 @@ causes! {
     RemovedReplica = "kept-records", Warning, UNTIL_RESOLVED;
     /// A transaction blocks `read_committed` consumers, and its coordinator will not end it.
     HangingTransaction = "hanging-transaction", Warning, UNTIL_RESOLVED;
+    /// A setting asks for protection, but has no effect.
+    UnsafeSetting = "unsafe-setting", Warning, UNTIL_RESOLVED;
 }
 
 impl NodeCause {

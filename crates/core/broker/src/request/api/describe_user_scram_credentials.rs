@@ -11,7 +11,7 @@ use ottla_protocol::messages::describe_user_scram_credentials_response::{
 use ottla_protocol::messages::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
-use ottla_protocol::private_tags::{OtherCredentials, PrivateField, SaslNodes};
+use ottla_protocol::private_tags::{NodeUser, OtherCredentials, PrivateField, SaslNodes};
 use ottla_security::{Resource, principal};
 
 use super::delegation_token::names_principal;
@@ -82,7 +82,7 @@ impl ApiHandler for DescribeUserScramCredentials {
     }
 }
 
-/// Adds [`OtherCredentials`] and [`SaslNodes`] to the response for one user.
+/// Adds [`OtherCredentials`], [`NodeUser`] and [`SaslNodes`] to the response for one user.
 fn add_other_credentials(ctx: &Context<'_>, response: &mut DescribeUserScramCredentialsResponse) {
     let [result] = response.results.as_mut_slice() else { return };
     let Some(listeners) = ctx.security.plain_listeners(&result.user) else { return };
@@ -94,6 +94,9 @@ fn add_other_credentials(ctx: &Context<'_>, response: &mut DescribeUserScramCred
     let tokens = u32::try_from(tokens.count()).unwrap_or(u32::MAX);
     OtherCredentials { tokens, plain_listeners: listeners.to_vec() }
         .attach(&mut result.unknown_tagged_fields);
+    if ctx.security.is_node_user(&result.user) {
+        NodeUser.attach(&mut result.unknown_tagged_fields);
+    }
     SaslNodes(Vec::from_iter(sasl_nodes(&ctx.image))).attach(&mut response.unknown_tagged_fields);
 }
 

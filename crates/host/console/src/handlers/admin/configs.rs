@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_client::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
-use ottla_config::{KeyDef, Kind, Support, Type, UpdateMode};
+use ottla_config::{KeyDef, Kind, Support, THROTTLES, Type, UpdateMode};
 use ottla_metadata::Image;
 use ottla_protocol::ids::BrokerId;
 use ottla_security::{Operation, Resource};
@@ -17,13 +17,6 @@ use crate::transport;
 
 /// The maximum number of settings in one change.
 const SETTINGS_MAX: usize = 200;
-
-/// The throttles of reassignments. They are not declared settings, so Kafka's DescribeConfigs hides their values.
-const THROTTLES: [&str; 3] = [
-    "leader.replication.throttled.rate",
-    "follower.replication.throttled.rate",
-    "replica.alter.log.dirs.io.max.bytes.per.second",
-];
 
 /// The resource that a configuration belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,6 +99,7 @@ pub(super) async fn get(ctx: Context<'_>, scope: Scope<'_>) -> Handled<Config> {
     let entries = ctx.kafka().await?.describe_config(&scope.resource(), true).await;
     let entries = entries.map_err(rejection)?.into_iter();
     let mut settings: Vec<_> = entries.map(|entry| described_setting(scope, entry)).collect();
+    // Throttles are not declared settings, so DescribeConfigs hides their values.
     for setting in settings.iter_mut().filter(|s| s.is_override && THROTTLES.contains(&&*s.name)) {
         setting.value = scope.overrides(&image).and_then(|all| all.get(&setting.name)).cloned();
         setting.sensitive = false;
@@ -133,6 +127,15 @@ pub(super) async fn alter(ctx: Context<'_>, scope: Scope<'_>) -> Handled<Changed
         }
         let ops = operations(&body)?;
         let mut kafka = ctx.kafka().await?;
+        if scope.kind() == Kind::Broker {
+            let keys: Vec<&str> = body.set.keys().map(String::as_str).collect();
+            kafka.check_dynamic_keys(&resource, &keys).await.map_err(ApiError::bad_request)?;
+            // The controller, which gets the change for another broker, accepts SASL settings that no listener reloads.
+            let config = ctx.console.cluster.broker.config();
+            if let Some(problem) = keys.iter().find_map(|key| config.static_sasl_problem(key)) {
+                return Err(ApiError::bad_request(problem));
+            }
+        }
         // Brokers accept no forwarded change from another console, and the broker may be down.
         if let Scope::Broker(id) = scope
             && id != ctx.console.cluster.broker.node_id().0

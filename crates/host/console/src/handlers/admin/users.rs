@@ -117,9 +117,12 @@ pub(super) async fn delete(ctx: Context<'_>) -> Handled<Changed> {
             }
             return Err(error);
         }
+        if let Some(risk) = before.removal_risk() {
+            return Err(ApiError::new(StatusCode::CONFLICT, risk));
+        }
         apply(ctx, &mut kafka, name, &steps).await?;
         let message =
-            format!("Deleted user {name}. Its ACLs are kept, and its connections stay open.");
+            format!("Deleted user {name}. Its SCRAM connections close, and its ACLs are kept.");
         Ok(with_warnings(message, &before))
     };
     ctx.administer(change, (Operation::Alter, Resource::Cluster), work).await

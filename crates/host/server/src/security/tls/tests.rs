@@ -93,10 +93,3 @@ fn dynamic_settings_override_a_provider_until_they_are_deleted() {
     node.config = node.config.with_dynamic([].into(), [].into()).0;
     assert_eq!(node.renew(&[]), (2102, false));
 }
-
-#[test]
-fn a_request_for_revocation_checks_prevents_startup() {
-    let with = |value: &str| check_system_properties(&|_| Some(value.to_owned()));
-    assert!(with("TRUE").unwrap_err().contains("does not check revocation"));
-    assert_eq!(with("false"), Ok(()));
-}

@@ -45,7 +45,7 @@ impl Peers {
 
 impl<'a> Usage<'a> {
     pub(super) fn all(config: &'a BrokerConfig) -> Vec<Self> {
-        let bound = config.broker_listeners().iter().chain(config.controller_listeners());
+        let bound = config.listeners();
         let own: Vec<&str> = bound.map(|listener| listener.name.as_str()).collect();
         let peers = peer_listeners(config);
         let names = own.iter().chain(peers.iter().filter(|name| !own.contains(name))).copied();

@@ -149,12 +149,14 @@ fn the_manual_ends_every_credential_that_a_user_knows() {
 #[test]
 fn the_advice_of_a_password_change_or_a_removal_revokes_the_tokens() {
     let site = Site::start("token-advice");
-    for (user, change) in
-        [("payments", "echo new | ottla user add"), ("other", "ottla user remove")]
+    for (user, change, exit_code) in
+        [("payments", "echo new | ottla user add", 0), ("other", "ottla user remove", 1)]
     {
         let token = site.create_token(user, "");
-        let advice = site.ok(&format!("{change} {user}")).err;
-        let advice = advice.replace("HOST:PORT", &site.clients).replace("FILE", "admin.properties");
+        let done = site.run(&format!("{change} {user}"));
+        assert_eq!(done.code, exit_code, "{}", done.err);
+        let advice =
+            done.err.replace("HOST:PORT", &site.clients).replace("FILE", "admin.properties");
         let [_, list, _, revoke, _] = advice.split('`').collect::<Vec<_>>()[..] else {
             panic!("{advice}")
         };

@@ -29,7 +29,7 @@ pub(super) struct ResourceArgs {
     /// Resource name; a trailing * matches a prefix
     #[arg(value_name = "NAME")]
     name: Option<String>,
-    /// Treat the name as a literal, even if it ends in *
+    /// Treat the name as a literal, even if it ends in *, and accept a Deny ACL that may never match
     #[arg(long)]
     literal: bool,
 }

@@ -10,6 +10,9 @@ use crate::shared::health::take_snapshot;
 const PROBABLY_DOWN: &str = "without an active controller, the metadata keeps listing brokers that are down; restore the \
      controller quorum first";
 
+/// This health issue is only a warning, so that a rolling restart passes its waits.
+const UNSAFE_SETTING: &str = "unsafe-setting";
+
 /// Assesses the cluster over the Kafka protocol, as `ottla cluster health` does.
 pub(super) async fn check(mut target: Target) -> Outcome<Assessment> {
     Ok(take_snapshot(&mut target).await?.assess())
@@ -19,7 +22,12 @@ pub(super) async fn check(mut target: Target) -> Outcome<Assessment> {
 pub(super) fn verdict(cause: &str, severity: &str) -> Verdict {
     let is_failure =
         [Severity::Critical, Severity::Degraded].map(Severity::name).contains(&severity);
-    if is_failure && cause != cause::REASSIGNMENT.name { Verdict::Failed } else { Verdict::Warning }
+    let is_unsafe = cause == UNSAFE_SETTING;
+    if is_unsafe || (is_failure && cause != cause::REASSIGNMENT.name) {
+        Verdict::Failed
+    } else {
+        Verdict::Warning
+    }
 }
 
 /// Appends the cluster's findings, except those that the node has already reported in the same words.

@@ -37,7 +37,11 @@ const CLOCK: &str = "record timestamps and retention depend on the clock; synchr
 pub(super) fn startup(options: &Options) -> Vec<Finding> {
     let finding = |check: Check| match check.verdict {
         Verdict::Passed => Finding::ok(check.name, check.message),
-        verdict => Finding::reported(check.name, check.message, verdict == Verdict::Failed),
+        verdict => Finding::reported(
+            check.name,
+            check.message,
+            matches!(verdict, Verdict::Failed | Verdict::Unsafe),
+        ),
     };
     preflight::check_local(options).into_iter().map(finding).collect()
 }

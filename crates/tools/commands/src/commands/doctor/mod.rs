@@ -9,11 +9,12 @@ mod node;
 
 use std::path::PathBuf;
 
-use ottla_config::{BrokerConfig, SecurityProtocol, keys};
+use ottla_config::{BrokerConfig, SecurityProtocol};
 
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::runtime::block_on;
+use crate::shared::admin_listener::local_address;
 use crate::shared::common::Common;
 use crate::shared::findings::{Finding, Verdict, show};
 use crate::shared::node_config::ConfigArgs;
@@ -27,7 +28,8 @@ small files.
 With --config, it runs the checks of `ottla start`, even if the node is running: settings, key
 stores, login modules, listener addresses, log directories and stored metadata. Run it as the node's
 user. Unless you select a cluster, it connects to that file's PLAINTEXT listener. With tiered
-storage, it uploads, reads and deletes a small object in the store.
+storage, it uploads, reads and deletes a small object in the store. A setting that asks for
+protection without effect fails the check `protection`, although an existing node starts with it.
 
 It also reports the cluster's health issues, as `ottla cluster health` does, and the node's own
 issues from its admin listener (--admin or ottla.admin.listener). With several bootstrap servers, it
@@ -101,13 +103,15 @@ fn check_running(
     // The advertised addresses are checked only after a broker has returned its metadata.
     let is_connected = findings.iter().any(|one| one.check == "advertised");
     let assessed = is_connected.then(|| block_on(cluster::check(target))).transpose()?;
-    let configured = config.get(keys::OTTLA_ADMIN_LISTENER).trim();
-    let is_named = args.admin.is_some() || config.is_set("ottla.admin.listener");
+    let configured = config.text("ottla.admin.listener").map(str::trim);
+    let is_named = args.admin.is_some() || configured.is_some();
+    let local = local_address();
     // Check the default admin address only if a broker is local: the address points at this machine.
-    let default_admin = if is_named || is_local { configured } else { "" };
+    let default_admin = if is_named || is_local { configured.unwrap_or(&local) } else { "" };
     let admin = selection.admin_listener(args.admin.as_deref(), default_admin).ok();
-    if let Some((admin, credentials)) = admin.filter(|(address, _)| !address.is_empty()) {
-        findings.extend(node::check(&admin, is_named, credentials));
+    if let Some(mut admin) = admin.filter(|admin| !admin.address.is_empty()) {
+        admin.is_named |= is_named;
+        findings.extend(node::check(&admin, is_named));
     }
     if let Some(assessed) = assessed {
         cluster::add(&mut findings, assessed);

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::ToSocketAddrs;
-use std::path::Path;
 use std::time::Duration;
 
 use chrono::DateTime;
@@ -11,7 +10,7 @@ use ureq::Agent;
 use ureq::http::{StatusCode, header};
 
 use super::cluster;
-use crate::shared::admin_listener::Admin;
+use crate::shared::admin_listener::{Admin, AdminTarget};
 use crate::shared::findings::Finding;
 use crate::time::{now_millis, show_duration};
 
@@ -28,16 +27,17 @@ const CLOCKS: &str = "certificate and token validity and record timestamps depen
 const CLOCKS_APART_MS: i64 = 10_000;
 const STARTING: &str = "wait until the node logs that it is ready";
 
-/// Checks the admin listener at `address`. `is_named` means that the user specified the address.
-pub(super) fn check(address: &str, is_named: bool, settings: Option<&Path>) -> Vec<Finding> {
+/// Checks an admin listener. With `must_respond`, its absence is a failure.
+pub(super) fn check(target: &AdminTarget<'_>, must_respond: bool) -> Vec<Finding> {
+    let address = &target.address;
     match fetch_health(address) {
         Ok((response, date)) => {
-            let response = with_details(address, settings, &response).unwrap_or(response);
+            let response = with_details(target, &response).unwrap_or(response);
             let mut findings = findings(address, &response);
             findings.extend(date.and_then(|date| clock(date, now_millis())));
             findings
         }
-        Err(error) if is_named => {
+        Err(error) if must_respond => {
             vec![Finding::failed("node", format!("{address}: {error}"), UNREACHABLE)]
         }
         Err(_) => {
@@ -50,8 +50,8 @@ pub(super) fn check(address: &str, is_named: bool, settings: Option<&Path>) -> V
 }
 
 /// Fetches `/troubles` again after logging in, if the first response omitted details.
-fn with_details(address: &str, settings: Option<&Path>, health: &Value) -> Option<Value> {
-    let mut admin = Admin::new(address, settings).ok()?;
+fn with_details(target: &AdminTarget<'_>, health: &Value) -> Option<Value> {
+    let mut admin = Admin::new(target).ok()?;
     let page = admin.log_in_for_details(health).then(|| admin.page("troubles"))?;
     serde_json::from_str(&page.ok()?).ok()
 }

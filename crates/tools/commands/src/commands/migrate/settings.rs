@@ -98,7 +98,9 @@ fn assess(id: i32, entries: &[ConfigEntry], findings: &mut Vec<Finding>) -> Vec<
         match check.verdict {
             Verdict::Passed if has_failed => {}
             Verdict::Passed => findings.push(Finding::ok("settings", found + " are valid")),
-            Verdict::Warning => findings.push(Finding::reported("settings", found, false)),
+            Verdict::Warning | Verdict::Unsafe => {
+                findings.push(Finding::reported("settings", found, false))
+            }
             Verdict::Failed => findings.push(Finding::failed("settings", found, SETTINGS)),
             Verdict::NotChecked => skipped.push(check.message),
         }

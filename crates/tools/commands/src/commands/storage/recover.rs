@@ -121,12 +121,7 @@ fn check_absent(plan: &Plan, without: &[i32]) -> Outcome {
 }
 
 fn load(config: &Path) -> Outcome<BrokerConfig> {
-    let options = Options {
-        config: Some(config.to_owned()),
-        overrides: Vec::new(),
-        data_dir: None,
-        format: false,
-    };
+    let options = Options { config: Some(config.to_owned()), ..Options::default() };
     Ok(options.load().map_err(failed)?.config)
 }
 

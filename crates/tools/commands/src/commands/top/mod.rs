@@ -20,14 +20,15 @@ use crate::shared::servers::ClientArgs;
 pub(crate) const EXAMPLES: &str =
     "The command reads cluster-wide metrics from the console of one node. If the node requires
 authentication, provide a user and password with --client-config, or set OTTLA_CONSOLE_TOKEN to the
-token from the console link in the node's log.
+console's token; the node's log says where that is. The console has no TLS, so the password of a
+cluster with TLS goes only to a loopback address that --admin or the profile names.
 
 On a terminal, 1 to 6 switch views, ? lists the keys and q quits. Otherwise, or with --once, the
 overview is printed once.
 
 Examples:
   ottla top
-  ottla top --admin 127.0.0.1:9645
+  ottla top -C admin.properties --admin 127.0.0.1:9644
   ottla top --once -o json";
 
 #[derive(Debug, clap::Args)]
@@ -54,9 +55,8 @@ pub(crate) fn run(args: &TopArgs) -> Outcome {
         Failure::Usage(format!("--interval {} is not a valid duration", args.interval))
     })?;
     let selection = args.client.select()?;
-    let (address, credentials) =
-        selection.admin_listener(args.admin.as_deref(), &local_address())?;
-    let mut console = Admin::new(&address, credentials)?;
+    let mut console =
+        Admin::new(&selection.admin_listener(args.admin.as_deref(), &local_address())?)?;
     let first = Snapshot::fetch(&mut console)?;
     let is_screen =
         std::io::stdout().is_terminal() && std::env::var_os("TERM") != Some("dumb".into());

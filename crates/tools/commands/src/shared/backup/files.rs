@@ -229,13 +229,13 @@ pub(crate) fn check_space(dir: &Path, bytes: u64) -> Outcome {
 }
 
 pub(crate) fn create_dir(dir: &Path) -> Outcome {
-    fs::create_dir_all(dir).map_err(|error| file_error(dir, &error))
+    ottla_platform::create_data_dir(dir).map_err(|error| file_error(dir, &error))
 }
 
 /// Creates the directory of one log. It must be new: a file system that ignores case would otherwise merge the
 /// logs `Foo-0` and `foo-0`.
 pub(crate) fn create_log_dir(dir: &Path) -> Outcome {
-    fs::create_dir(dir).map_err(|error| match error.kind() {
+    ottla_platform::create_new_data_dir(dir).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => Failure::Failed(format!(
             "failed to create {}: it already exists; if two topic names differ only in case, use \
              a case-sensitive volume",

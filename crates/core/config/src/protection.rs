@@ -1,0 +1,320 @@
+//! Finds the settings that ask for protection, but have no effect. Kafka starts with all of them.
+//!
+//! An [unsafe setting](BrokerConfig::unsafe_settings) keeps a controller from bootstrapping a new cluster. It stops no
+//! node of an existing cluster, where it is one of the [gaps](BrokerConfig::protection_gaps) that health reports.
+
+use crate::broker::{BrokerConfig, Settings, Source};
+use crate::classes::MECHANISMS;
+use crate::keys::{self, find_broker};
+use crate::listener::{Listener, SecurityProtocol};
+use crate::near_miss::{is_protective, near_miss};
+
+const CLIENT_AUTH: &str = "ssl.client.auth";
+const ENABLED_MECHANISMS: &str = "sasl.enabled.mechanisms";
+const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+const MAP: &str = "listener.security.protocol.map";
+
+/// Returns the problem of each unsafe setting in a static configuration, by key.
+pub(crate) fn unsafe_settings(config: &BrokerConfig) -> Settings {
+    let file = config.layer(Source::StaticBroker).into_iter().flatten();
+    let is_read = |name: &str| !config.is_plugin_setting(name);
+    let judge = |(name, value): (&String, &String)| {
+        let value = value.trim();
+        if value.is_empty() || !is_read(name) {
+            return None;
+        }
+        Some((name.clone(), problem(config, name, value)?))
+    };
+    file.filter_map(judge).collect()
+}
+
+fn problem(config: &BrokerConfig, name: &str, value: &str) -> Option<String> {
+    match name {
+        CLIENT_AUTH if value.eq_ignore_ascii_case("required") => unused_client_auth(config),
+        ALLOW_EVERYONE if value.eq_ignore_ascii_case("true") => None,
+        ALLOW_EVERYONE | "super.users" if !config.has_authorizer() => Some(format!(
+            "{name} has no effect without an authorizer, so every client may do everything; set \
+             authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer, or remove it"
+        )),
+        _ => match find_broker(name) {
+            Some(row) if row.name != name && is_protective(row.name) => {
+                ignored_listener_key(name, &config.mapped_listeners())
+                    .or_else(|| wrong_protocol(config, name, value))
+            }
+            Some(_) => None,
+            None => near_miss(name),
+        },
+    }
+}
+
+/// Says why no listener reads a key with the prefix `listener.name.`. `listeners` are the names in
+/// `listener.security.protocol.map`.
+#[must_use]
+pub fn ignored_listener_key(name: &str, listeners: &[&str]) -> Option<String> {
+    let key = find_broker(name)?.name;
+    let prefix = name.strip_prefix("listener.name.")?.strip_suffix(key)?.strip_suffix('.')?;
+    if let Some(warning) = crate::lint::ignored_override(name) {
+        return Some(warning.message);
+    }
+    let takes_mechanism = ![CLIENT_AUTH, ENABLED_MECHANISMS].contains(&key);
+    let is_named = |listener: &&str| {
+        let Some(rest) = strip_listener(prefix, listener) else { return false };
+        // A longer rest is the prefix of a plug-in.
+        rest.is_empty() || rest.contains('.') || (takes_mechanism && MECHANISMS.contains(&rest))
+    };
+    if listeners.iter().any(is_named) {
+        return None;
+    }
+    Some(format!(
+        "{name} is ignored: {prefix} does not select one of the listeners in {MAP}, which are {}",
+        listeners.join(", ").to_ascii_lowercase()
+    ))
+}
+
+/// Returns what follows the name of `listener` in a key's prefix. Variables spell `_` and `-` as dots, and a container
+/// corrects that only for the listeners of its own node.
+fn strip_listener<'a>(prefix: &'a str, listener: &str) -> Option<&'a str> {
+    let (start, rest) = prefix.split_at_checked(listener.len())?;
+    let is_alike = listener.replace(['_', '-'], ".").eq_ignore_ascii_case(start);
+    if !is_alike && !listener.eq_ignore_ascii_case(start) {
+        return None;
+    }
+    if rest.is_empty() { Some(rest) } else { rest.strip_prefix('.') }
+}
+
+/// Checks a key that asks one of this node's listeners to authenticate its clients.
+fn wrong_protocol(config: &BrokerConfig, name: &str, value: &str) -> Option<String> {
+    let key = find_broker(name)?.name;
+    let prefix = name.strip_prefix("listener.name.")?.strip_suffix(key)?.strip_suffix('.')?;
+    let is_selected = |listener: &&Listener| {
+        strip_listener(prefix, &listener.name)
+            .is_some_and(|rest| rest.is_empty() || MECHANISMS.contains(&rest))
+    };
+    let Listener { name: listener, protocol, .. } = config.listeners().find(is_selected)?;
+    let spelled = listener.to_ascii_lowercase();
+    if !prefix.starts_with(&spelled) {
+        return Some(format!("{name} is ignored: write the listener's name as {spelled}"));
+    }
+    let needed = match key {
+        CLIENT_AUTH if value.eq_ignore_ascii_case("required") && !protocol.has_tls() => {
+            "SSL or SASL_SSL"
+        }
+        ENABLED_MECHANISMS | "sasl.jaas.config" if !protocol.has_sasl() => {
+            "SASL_SSL or SASL_PLAINTEXT"
+        }
+        _ => return None,
+    };
+    Some(format!(
+        "{name} has no effect, because listener {listener} uses {protocol}; map it to {needed} in {MAP}, or remove \
+         the setting"
+    ))
+}
+
+/// Checks `ssl.client.auth=required`, which only listeners with the protocol SSL read.
+fn unused_client_auth(config: &BrokerConfig) -> Option<String> {
+    let protocols = protocols_in_use(config);
+    if protocols.contains(&SecurityProtocol::Ssl) {
+        return None;
+    }
+    let own_key = |listener: &Listener| {
+        format!("listener.name.{}.{CLIENT_AUTH}", listener.name.to_ascii_lowercase())
+    };
+    let with_tls = config.listeners().filter(|listener| listener.protocol.has_tls());
+    if let Some(key) = with_tls.map(own_key).find(|key| !config.is_set(key)) {
+        return Some(format!(
+            "{CLIENT_AUTH}=required does not apply to SASL_SSL listeners, so clients need no certificate; set \
+             {key}=required, or remove the setting"
+        ));
+    }
+    (!protocols.contains(&SecurityProtocol::SaslSsl)).then(|| without_listener(CLIENT_AUTH, "TLS"))
+}
+
+/// The protocols for which a setting without a prefix may be meant. A dedicated controller may share its file with the
+/// brokers, whose listeners only the map names.
+fn protocols_in_use(config: &BrokerConfig) -> Vec<SecurityProtocol> {
+    let mut names: Vec<&str> = config.listeners().map(|listener| listener.name.as_str()).collect();
+    names.extend(config.controller_listener_names().iter().map(String::as_str));
+    if !config.is_broker() {
+        names.extend(config.mapped_listeners());
+    }
+    names.into_iter().filter_map(|name| config.protocol(name)).collect()
+}
+
+fn without_listener(key: &str, feature: &str) -> String {
+    format!(
+        "{key} has no effect, because no listener uses {feature}; change {MAP}, or remove the setting"
+    )
+}
+
+impl BrokerConfig {
+    /// Returns the unsafe settings, and those that leave a node less protected than they suggest, each with its problem.
+    /// The latter do not prevent a bootstrap, because templates set them for every cluster.
+    #[must_use]
+    pub fn protection_gaps(&self) -> Settings {
+        let protocols = protocols_in_use(self);
+        let has_value = |key: &str| self.text(key).is_some_and(|value| !value.trim().is_empty());
+        let mut gaps = self.unsafe_settings().clone();
+        for (key, feature, is_used) in [
+            ("ssl.keystore.location", "TLS", protocols.iter().any(|it| it.has_tls())),
+            (ENABLED_MECHANISMS, "SASL", protocols.iter().any(|it| it.has_sasl())),
+        ] {
+            if has_value(key) && !is_used {
+                gaps.insert(key.to_owned(), without_listener(key, feature));
+            }
+        }
+        gaps.extend(
+            overridden_min_isr(self)
+                .map(|problem| (keys::MIN_INSYNC_REPLICAS.name().to_owned(), problem)),
+        );
+        gaps.extend(open_controller(self).map(|problem| ("listeners".to_owned(), problem)));
+        gaps
+    }
+}
+
+fn overridden_min_isr(config: &BrokerConfig) -> Option<String> {
+    let key = keys::MIN_INSYNC_REPLICAS;
+    let wanted: i32 = config.layer(Source::StaticBroker)?.get(key.name())?.trim().parse().ok()?;
+    let effective = config.get(key);
+    (wanted > effective).then(|| {
+        format!(
+            "min.insync.replicas={wanted} in the node's configuration has no effect, because the cluster has the value \
+             {effective}; run `ottla config set broker default min.insync.replicas={wanted}`, or remove the setting"
+        )
+    })
+}
+
+/// Checks the only controller of a cluster whose clients must authenticate. A listener on a chosen address passes, because
+/// its network may be private.
+fn open_controller(config: &BrokerConfig) -> Option<String> {
+    let is_single_node = config.is_broker() && config.bootstrap_servers().len() < 2;
+    let is_secured =
+        config.broker_listeners().iter().all(|it| config.requires_authentication(&it.name));
+    if !is_single_node || !is_secured {
+        return None;
+    }
+    config.controller_listeners().iter().find_map(|listener| open_listener(config, listener))
+}
+
+/// Says so if anybody who reaches this machine can use the listener.
+pub(crate) fn open_listener(config: &BrokerConfig, listener: &Listener) -> Option<String> {
+    let allows_everyone =
+        config.text(ALLOW_EVERYONE).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+    let is_super_user = config.text("super.users").is_some_and(|it| it.contains("User:ANONYMOUS"));
+    let denies_anonymous = config.has_authorizer() && !allows_everyone && !is_super_user;
+    let is_on_all_interfaces = ["", "0.0.0.0", "::"].contains(&listener.server.host.as_str());
+    if denies_anonymous || !is_on_all_interfaces || config.requires_authentication(&listener.name) {
+        return None;
+    }
+    Some(format!(
+        "listener {listener} serves anonymous clients on all interfaces, although other listeners require authentication; \
+         bind it to localhost or to a private address, or secure it too"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const AUTHORIZER: &str =
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+    /// A single node whose listener CLIENT has the `protocol`.
+    fn node(protocol: &str, settings: &str) -> BrokerConfig {
+        let file = format!(
+            "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.bootstrap.servers=localhost:9093\n\
+             listeners=CLIENT://:9092,CONTROLLER://localhost:9093\ncontroller.listener.names=CONTROLLER\n\
+             inter.broker.listener.name=CLIENT\n{MAP}=CLIENT:{protocol},CONTROLLER:PLAINTEXT,OTHER_NODES:SSL\n{}",
+            settings.replace(' ', "\n")
+        );
+        BrokerConfig::load(Some(&file), &[]).unwrap().0
+    }
+
+    #[test]
+    fn a_protection_without_effect_is_unsafe() {
+        for (protocol, setting, part) in [
+            ("SSL", "listener.name.clients.ssl.client.auth=required", "clients does not select"),
+            (
+                "SSL",
+                "listener.name.CLIENT.ssl.client.auth=required",
+                "write it as listener.name.client.",
+            ),
+            (
+                "SSL",
+                "listener.name.client.plain.ssl.client.auth=required",
+                "client.plain does not select",
+            ),
+            ("SSL", "ssl.client.authentication=required", "write ssl.client.auth,"),
+            ("SSL", "listener.name.client.plain.sasl.jaas.config=x", "listener CLIENT uses SSL"),
+            (
+                "SASL_SSL",
+                "ssl.client.auth=required",
+                "set listener.name.client.ssl.client.auth=required",
+            ),
+            ("SASL_SSL", "listener.name.client.scram-sha512.sasl.jaas.config=x", "does not select"),
+            (
+                "SASL_SSL",
+                "listener.name.client.authorizer.class.name=x",
+                "cannot be set per listener",
+            ),
+            ("PLAINTEXT", "ssl.client.auth=required", "no listener uses TLS"),
+            (
+                "SASL_PLAINTEXT",
+                "listener.name.client.ssl.client.auth=required",
+                "map it to SSL or SASL_SSL",
+            ),
+            ("SASL_SSL", "super.users=User:admin", "without an authorizer"),
+            ("SASL_SSL", "allow.everyone.if.no.acl.found=false", "without an authorizer"),
+        ] {
+            let config = node(protocol, setting);
+            let key = setting.split('=').next().unwrap();
+            let problem =
+                config.unsafe_settings().get(key).unwrap_or_else(|| panic!("{setting} passes"));
+            assert!(problem.contains(part), "{problem}");
+        }
+    }
+
+    #[test]
+    fn a_setting_that_applies_here_or_on_another_node_is_safe() {
+        for (protocol, settings) in [
+            ("SSL", "ssl.client.auth=required ssl.keystore.location=/a"),
+            (
+                "SSL",
+                "listener.name.other_nodes.ssl.client.auth=required listener.name.other.nodes.ssl.key.password=a",
+            ),
+            ("SASL_SSL", "ssl.client.auth=required listener.name.client.ssl.client.auth=none"),
+            (
+                "SASL_SSL",
+                "listener.name.client.scram-sha-512.sasl.jaas.config=x ssl.client.auth=none",
+            ),
+            (
+                "PLAINTEXT",
+                "allow.everyone.if.no.acl.found=true super.users= confluent.license=a num.partition=1",
+            ),
+            (
+                "PLAINTEXT",
+                &format!(
+                    "{AUTHORIZER} super.users=User:admin allow.everyone.if.no.acl.found=false"
+                ),
+            ),
+        ] {
+            assert_eq!(node(protocol, settings).protection_gaps(), Settings::new());
+        }
+    }
+
+    #[test]
+    fn other_gaps_do_not_prevent_a_bootstrap() {
+        let lowered = Settings::from([("min.insync.replicas".to_owned(), "1".to_owned())]);
+        for (protocol, setting) in [
+            ("PLAINTEXT", "ssl.keystore.location=/a"),
+            ("SSL", "sasl.enabled.mechanisms=PLAIN"),
+            ("SASL_SSL", "listeners=CLIENT://:9092,CONTROLLER://:9093"),
+            ("PLAINTEXT", "min.insync.replicas=2"),
+        ] {
+            let (config, _) =
+                node(protocol, setting).with_dynamic(lowered.clone(), Settings::new());
+            assert!(config.unsafe_settings().is_empty(), "{setting}");
+            let keys: Vec<_> = config.protection_gaps().into_keys().collect();
+            assert_eq!(keys, [setting.split('=').next().unwrap()]);
+        }
+    }
+}
