@@ -5,8 +5,10 @@ import json
 import time
 from pathlib import Path
 
-# Without a provider's keys, a broker accepts unsigned tokens.
+# With this class, a broker accepts unsigned tokens.
+UNSECURED_VALIDATOR = "org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler"
 SETTINGS = {
+    "listener.name.mirror.oauthbearer.sasl.server.callback.handler.class": UNSECURED_VALIDATOR,
     "listener.name.mirror.sasl.enabled.mechanisms": "OAUTHBEARER",
     "listener.name.mirror.oauthbearer.sasl.jaas.config":
         'org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub="node";',

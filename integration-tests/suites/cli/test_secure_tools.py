@@ -135,7 +135,8 @@ def node():
             f'{SECURITY}.plain.PlainLoginModule required user_admin="{PASSWORD}";',
         **{f"listener.name.secure.scram-sha-{bits}.sasl.jaas.config": f"{SECURITY}.scram.ScramLoginModule required;"
            for bits in (256, 512)},
-        # Without a provider's keys tokens need no signature.
+        "listener.name.secure.oauthbearer.sasl.server.callback.handler.class":
+            f"{SECURITY}.oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler",
         "listener.name.secure.oauthbearer.sasl.jaas.config": f"{SECURITY}.oauthbearer.OAuthBearerLoginModule required;",
         "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "super.users": "User:admin;User:ANONYMOUS",

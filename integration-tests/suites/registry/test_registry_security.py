@@ -14,6 +14,7 @@ from confluent_kafka import Producer
 
 from harness import install
 from harness.broker import free_ports
+from harness.mirror.tokens import UNSECURED_VALIDATOR
 from harness.schemas.registry import Client, RegistryBroker, fixed
 from harness.waiting import eventually, until
 
@@ -68,6 +69,7 @@ def expect_writer(broker, client):
 def test_passwords_and_tokens_are_checked_before_the_body():
     modules = {f"listener.name.secure.{name}.sasl.jaas.config": f"org.apache.kafka.common.security.{text};"
                for name, text in MODULES.items()}
+    modules["listener.name.secure.oauthbearer.sasl.server.callback.handler.class"] = UNSECURED_VALIDATOR
     with Secured("SASL_SSL", {"sasl.enabled.mechanisms": ",".join(MODULES).upper(), **modules}) as broker:
         for authorization in (None, "Basic", basic("writer:wrong"), basic("ANONYMOUS:"), "Bearer x", bearer("writer", -3600)):
             assert broker.client(authorization).call("POST", "/subjects/orders-value/versions", [])[0] == 401, authorization

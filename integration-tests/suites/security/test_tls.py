@@ -328,7 +328,7 @@ class Other(Node):
 def test_nodes_talk_over_sasl_ssl(files, first_kind, second_kind):
     module = f'{SECURITY}.plain.PlainLoginModule required username="node" password="{SECRET}" user_node="{SECRET}";'
     common = {
-        **key_settings(files), "ssl.client.auth": "required", "sasl.enabled.mechanisms": "PLAIN",
+        **key_settings(files), "sasl.enabled.mechanisms": "PLAIN",
         "sasl.mechanism.inter.broker.protocol": "PLAIN", "sasl.mechanism.controller.protocol": "PLAIN",
         "listener.name.inside.plain.sasl.jaas.config": module, "listener.name.controller.plain.sasl.jaas.config": module,
         "inter.broker.listener.name": "INSIDE", "authorizer.class.name": AUTHORIZER, "super.users": "User:node;User:ANONYMOUS",

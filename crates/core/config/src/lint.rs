@@ -30,11 +30,11 @@ pub(crate) fn warnings(config: &BrokerConfig) -> Vec<Warning> {
     overrides.chain(others).chain(limits).collect()
 }
 
-/// Warns of the listeners through which clients can bypass the authentication of another one.
+/// Warns of the open listeners that are not among the [`BrokerConfig::protection_gaps`].
 fn open_listeners(config: &BrokerConfig) -> impl Iterator<Item = Warning> {
-    let authenticates = config.listeners().any(|it| config.requires_authentication(&it.name));
-    let listeners = config.listeners().filter(move |_| authenticates);
-    listeners.filter_map(|listener| protection::open_listener(config, listener)).map(Warning::new)
+    let open = protection::open_listeners(config);
+    open.filter(|(listener, _)| !protection::is_on_all_interfaces(listener))
+        .map(|(_, problem)| Warning::new(problem))
 }
 
 /// Warns about a setting with a listener prefix that no listener reads.

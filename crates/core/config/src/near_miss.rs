@@ -39,6 +39,12 @@ const ALIASES: [(&str, &str); 4] = [
     ("ssl.client.cert.auth", "ssl.client.auth"),
 ];
 
+/// Other programs' settings that only resemble these. Bitnami's files name the directory of text logs so.
+const UNRELATED: [&str; 1] = ["logs.dir"];
+
+/// Switches that Kafka lacks. While they are `false`, they ask for nothing.
+const SWITCHES: [&str; 2] = ["sasl.enabled", "ssl.enabled"];
+
 /// Words that people append to the name of a switch.
 const SUFFIXES: [&str; 3] = [".enable", ".enabled", ".required"];
 
@@ -49,11 +55,13 @@ pub(crate) fn is_protective(key: &str) -> bool {
 
 /// Says which security or durability setting an unknown key resembles; `None` if the key is known, or resembles none.
 #[must_use]
-pub fn near_miss(name: &str) -> Option<String> {
-    if is_known(name) {
+pub fn near_miss(name: &str, value: &str) -> Option<String> {
+    let (spelled, value) = (plain(name), value.trim());
+    let is_off =
+        value.is_empty() || (SWITCHES.contains(&&*spelled) && value.eq_ignore_ascii_case("false"));
+    if is_off || is_known(name) || UNRELATED.contains(&&*spelled) {
         return None;
     }
-    let spelled = plain(name);
     let advice = match meant_key(&spelled) {
         Some(key) => key.to_owned(),
         None => format!("listener.name.NAME.{}", meant_listener_key(&spelled)?),
@@ -96,6 +104,7 @@ mod tests {
             ("SSL_CLIENT_AUTH", "ssl.client.auth"),
             ("authorizer.class", "authorizer.class.name"),
             ("authoriser.class.name", "authorizer.class.name"),
+            ("ssl.enabled", "ssl.enabled.protocols"),
             ("super.user", "super.users"),
             ("min.in.sync.replicas", "min.insync.replicas"),
             ("flush.messages", "log.flush.interval.messages"),
@@ -103,7 +112,7 @@ mod tests {
             ("listener.name.client.ssl.clientauth", "listener.name.NAME.ssl.client.auth"),
             ("listeners.name.client.ssl.client.auth", "listener.name.NAME.ssl.client.auth"),
         ] {
-            let message = near_miss(name).unwrap_or_else(|| panic!("{name} passes"));
+            let message = near_miss(name, "true").unwrap_or_else(|| panic!("{name} passes"));
             assert!(message.contains(&format!("write {meant},")), "{message}");
         }
     }
@@ -124,9 +133,11 @@ mod tests {
             "confluent.metrics.reporter.ssl.truststore.location",
             "listener.name.internal.oauthbearer.principal.claim",
             "log4j.dir",
+            "logs.dir",
+            "ssl.enabled",
             "rsm.config.storage.s3.bucket.name",
         ] {
-            assert_eq!(near_miss(name), None);
+            assert_eq!(near_miss(name, "false"), None);
         }
     }
 }

@@ -3,6 +3,8 @@
 //! An [unsafe setting](BrokerConfig::unsafe_settings) keeps a controller from bootstrapping a new cluster. It stops no
 //! node of an existing cluster, where it is one of the [gaps](BrokerConfig::protection_gaps) that health reports.
 
+use std::net::IpAddr;
+
 use crate::broker::{BrokerConfig, Settings, Source};
 use crate::classes::MECHANISMS;
 use crate::keys::{self, find_broker};
@@ -42,7 +44,7 @@ fn problem(config: &BrokerConfig, name: &str, value: &str) -> Option<String> {
                     .or_else(|| wrong_protocol(config, name, value))
             }
             Some(_) => None,
-            None => near_miss(name),
+            None => near_miss(name, value),
         },
     }
 }
@@ -51,8 +53,7 @@ fn problem(config: &BrokerConfig, name: &str, value: &str) -> Option<String> {
 /// `listener.security.protocol.map`.
 #[must_use]
 pub fn ignored_listener_key(name: &str, listeners: &[&str]) -> Option<String> {
-    let key = find_broker(name)?.name;
-    let prefix = name.strip_prefix("listener.name.")?.strip_suffix(key)?.strip_suffix('.')?;
+    let (prefix, key) = split_prefixed(name)?;
     if let Some(warning) = crate::lint::ignored_override(name) {
         return Some(warning.message);
     }
@@ -82,15 +83,23 @@ fn strip_listener<'a>(prefix: &'a str, listener: &str) -> Option<&'a str> {
     if rest.is_empty() { Some(rest) } else { rest.strip_prefix('.') }
 }
 
+/// Splits `listener.name.PREFIX.KEY` into the prefix and the declared key.
+fn split_prefixed(name: &str) -> Option<(&str, &'static str)> {
+    let key = find_broker(name)?.name;
+    Some((name.strip_prefix("listener.name.")?.strip_suffix(key)?.strip_suffix('.')?, key))
+}
+
+/// Returns the listener of this node that a key's prefix names.
+fn selected_listener<'a>(config: &'a BrokerConfig, name: &str) -> Option<&'a Listener> {
+    let (prefix, _) = split_prefixed(name)?;
+    let is_whole = |rest: &str| rest.is_empty() || MECHANISMS.contains(&rest);
+    config.listeners().find(|listener| strip_listener(prefix, &listener.name).is_some_and(is_whole))
+}
+
 /// Checks a key that asks one of this node's listeners to authenticate its clients.
 fn wrong_protocol(config: &BrokerConfig, name: &str, value: &str) -> Option<String> {
-    let key = find_broker(name)?.name;
-    let prefix = name.strip_prefix("listener.name.")?.strip_suffix(key)?.strip_suffix('.')?;
-    let is_selected = |listener: &&Listener| {
-        strip_listener(prefix, &listener.name)
-            .is_some_and(|rest| rest.is_empty() || MECHANISMS.contains(&rest))
-    };
-    let Listener { name: listener, protocol, .. } = config.listeners().find(is_selected)?;
+    let (prefix, key) = split_prefixed(name)?;
+    let Listener { name: listener, protocol, .. } = selected_listener(config, name)?;
     let spelled = listener.to_ascii_lowercase();
     if !prefix.starts_with(&spelled) {
         return Some(format!("{name} is ignored: write the listener's name as {spelled}"));
@@ -148,27 +157,61 @@ fn without_listener(key: &str, feature: &str) -> String {
 
 impl BrokerConfig {
     /// Returns the unsafe settings, and those that leave a node less protected than they suggest, each with its problem.
-    /// The latter do not prevent a bootstrap, because templates set them for every cluster.
+    /// The latter do not prevent a bootstrap, because templates set them for every cluster, or a firewall may help.
     #[must_use]
     pub fn protection_gaps(&self) -> Settings {
-        let protocols = protocols_in_use(self);
-        let has_value = |key: &str| self.text(key).is_some_and(|value| !value.trim().is_empty());
-        let mut gaps = self.unsafe_settings().clone();
-        for (key, feature, is_used) in [
-            ("ssl.keystore.location", "TLS", protocols.iter().any(|it| it.has_tls())),
-            (ENABLED_MECHANISMS, "SASL", protocols.iter().any(|it| it.has_sasl())),
-        ] {
-            if has_value(key) && !is_used {
-                gaps.insert(key.to_owned(), without_listener(key, feature));
-            }
-        }
-        gaps.extend(
-            overridden_min_isr(self)
-                .map(|problem| (keys::MIN_INSYNC_REPLICAS.name().to_owned(), problem)),
-        );
-        gaps.extend(open_controller(self).map(|problem| ("listeners".to_owned(), problem)));
-        gaps
+        let file = self.layer(Source::StaticBroker).into_iter().flatten();
+        let idle = file.filter_map(|(name, value)| {
+            Some((name.clone(), idle_setting(self, name, value.trim())?))
+        });
+        let open = open_listeners(self).filter(|(listener, _)| is_on_all_interfaces(listener));
+        let open = open.map(|(listener, problem)| (format!("listener {}", listener.name), problem));
+        let min_isr = overridden_min_isr(self)
+            .map(|problem| (keys::MIN_INSYNC_REPLICAS.name().to_owned(), problem));
+        idle.chain(open).chain(min_isr).chain(self.unsafe_settings().clone()).collect()
     }
+}
+
+/// Checks a setting that suggests TLS or SASL, but does not enable it.
+fn idle_setting(config: &BrokerConfig, name: &str, value: &str) -> Option<String> {
+    if value.is_empty() {
+        return None;
+    }
+    if name == "security.protocol" {
+        let is_unused = !protocols_in_use(config).contains(&SecurityProtocol::of(value)?);
+        return (is_unused && !value.eq_ignore_ascii_case("PLAINTEXT"))
+            .then(|| without_listener(name, value));
+    }
+    let key = find_broker(name)?.name;
+    let (feature, has): (_, fn(SecurityProtocol) -> bool) = match key {
+        "ssl.keystore.location" | "ssl.keystore.key" => ("TLS", SecurityProtocol::has_tls),
+        ENABLED_MECHANISMS | "sasl.jaas.config" | "sasl.oauthbearer.jwks.endpoint.url" => {
+            ("SASL", SecurityProtocol::has_sasl)
+        }
+        CLIENT_AUTH if value.eq_ignore_ascii_case("requested") => {
+            return optional_certificates(config, name);
+        }
+        _ => return None,
+    };
+    if key == name {
+        return (!protocols_in_use(config).into_iter().any(has))
+            .then(|| without_listener(name, feature));
+    }
+    let Listener { name: listener, protocol, .. } = selected_listener(config, name)?;
+    (!has(*protocol)).then(|| {
+        format!("{name} has no effect, because listener {listener} uses {protocol}; change {MAP}")
+    })
+}
+
+fn optional_certificates(config: &BrokerConfig, name: &str) -> Option<String> {
+    let admits_anonymous = |listener: &Listener| {
+        let value = config.listener_text(&listener.name, CLIENT_AUTH);
+        listener.protocol == SecurityProtocol::Ssl
+            && value.is_some_and(|it| it.eq_ignore_ascii_case("requested"))
+    };
+    (!denies_anonymous(config) && config.listeners().any(admits_anonymous)).then(|| {
+        format!("{name}=requested admits clients without a certificate, and no ACL restricts them; set it to required")
+    })
 }
 
 fn overridden_min_isr(config: &BrokerConfig) -> Option<String> {
@@ -183,32 +226,38 @@ fn overridden_min_isr(config: &BrokerConfig) -> Option<String> {
     })
 }
 
-/// Checks the only controller of a cluster whose clients must authenticate. A listener on a chosen address passes, because
-/// its network may be private.
-fn open_controller(config: &BrokerConfig) -> Option<String> {
-    let is_single_node = config.is_broker() && config.bootstrap_servers().len() < 2;
-    let is_secured =
-        config.broker_listeners().iter().all(|it| config.requires_authentication(&it.name));
-    if !is_single_node || !is_secured {
-        return None;
-    }
-    config.controller_listeners().iter().find_map(|listener| open_listener(config, listener))
+/// Returns the listeners through which other machines can bypass the authentication of another one, each with its problem.
+pub(crate) fn open_listeners(config: &BrokerConfig) -> impl Iterator<Item = (&Listener, String)> {
+    let authenticates = |listener: &&Listener| config.requires_authentication(&listener.name);
+    let applies =
+        config.listeners().any(|listener| authenticates(&listener)) && !denies_anonymous(config);
+    let open =
+        config.listeners().filter(move |it| applies && !authenticates(it) && !is_on_loopback(it));
+    open.map(|listener| {
+        let problem = format!(
+            "listener {listener} serves anonymous clients, although another listener requires authentication; secure it too, \
+             or bind it to localhost or to an address that only trusted machines reach"
+        );
+        (listener, problem)
+    })
 }
 
-/// Says so if anybody who reaches this machine can use the listener.
-pub(crate) fn open_listener(config: &BrokerConfig, listener: &Listener) -> Option<String> {
+/// A listener on a chosen address causes only a warning, because its network may be private.
+pub(crate) fn is_on_all_interfaces(listener: &Listener) -> bool {
+    listener.server.host.is_empty()
+        || listener.server.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
+}
+
+fn is_on_loopback(listener: &Listener) -> bool {
+    listener.server.host == "localhost"
+        || listener.server.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+fn denies_anonymous(config: &BrokerConfig) -> bool {
     let allows_everyone =
         config.text(ALLOW_EVERYONE).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
     let is_super_user = config.text("super.users").is_some_and(|it| it.contains("User:ANONYMOUS"));
-    let denies_anonymous = config.has_authorizer() && !allows_everyone && !is_super_user;
-    let is_on_all_interfaces = ["", "0.0.0.0", "::"].contains(&listener.server.host.as_str());
-    if denies_anonymous || !is_on_all_interfaces || config.requires_authentication(&listener.name) {
-        return None;
-    }
-    Some(format!(
-        "listener {listener} serves anonymous clients on all interfaces, although other listeners require authentication; \
-         bind it to localhost or to a private address, or secure it too"
-    ))
+    config.has_authorizer() && !allows_everyone && !is_super_user
 }
 
 #[cfg(test)]
@@ -307,14 +356,16 @@ mod tests {
         for (protocol, setting) in [
             ("PLAINTEXT", "ssl.keystore.location=/a"),
             ("SSL", "sasl.enabled.mechanisms=PLAIN"),
+            ("PLAINTEXT", "listener.name.client.ssl.keystore.key=a"),
+            ("SSL", "security.protocol=SASL_SSL"),
+            ("SSL", "ssl.client.auth=requested"),
             ("SASL_SSL", "listeners=CLIENT://:9092,CONTROLLER://:9093"),
             ("PLAINTEXT", "min.insync.replicas=2"),
         ] {
             let (config, _) =
                 node(protocol, setting).with_dynamic(lowered.clone(), Settings::new());
             assert!(config.unsafe_settings().is_empty(), "{setting}");
-            let keys: Vec<_> = config.protection_gaps().into_keys().collect();
-            assert_eq!(keys, [setting.split('=').next().unwrap()]);
+            assert_eq!(config.protection_gaps().len(), 1, "{setting}");
         }
     }
 }

@@ -111,7 +111,8 @@ pub fn file(name: &str) -> Option<PathBuf> {
 
 /// Converts a property value to a path. As in Java, the value may be a `file:` URL, or start with a second
 /// `=`, which means "only this file".
-fn path(value: &str) -> PathBuf {
+#[must_use]
+pub fn path(value: &str) -> PathBuf {
     let value = value.strip_prefix('=').unwrap_or(value);
     value.strip_prefix("file://").or_else(|| value.strip_prefix("file:")).unwrap_or(value).into()
 }

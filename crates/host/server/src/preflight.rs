@@ -142,7 +142,7 @@ fn run(loaded: &Loaded, report: &mut Report<'_>) -> Option<Result<Prepared, Star
     let is_running = matches!(scope, Scope::Local { .. }) && directories::are_locked(config);
     let sockets = report.check_machine("listeners", Some("listener addresses"), || {
         let all = config.listeners();
-        let bound = all.map(|listener| unless_held(listeners::bind(config, listener), is_running));
+        let bound = all.map(|listener| unless_held(listeners::bind(loaded, listener), is_running));
         bound.filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()
     });
     let dirs =

@@ -420,6 +420,7 @@ mod tests {
         );
         check("SaslNodes", SaslNodes(vec![1, 2]));
         check("EpochStarts", EpochStarts(vec![(LeaderEpoch(1), Offset(2))]));
+        check("NodeUser", NodeUser);
         check("OffsetAge", OffsetAge { age_ms: 1, rate: 2 });
         check(
             "WaitingRecords",

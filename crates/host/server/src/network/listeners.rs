@@ -58,9 +58,10 @@ impl Authentication {
 
 /// Binds a listener's socket.
 pub(crate) fn bind(
-    config: &BrokerConfig,
+    loaded: &Loaded,
     listener: &ottla_config::Listener,
 ) -> Result<BoundListener, StartError> {
+    let config = &loaded.config;
     let ottla_config::Listener { name, server, .. } = listener;
     let is_ipv6_wildcard = server.host.parse() == Ok(Ipv6Addr::UNSPECIFIED);
     if is_ipv6_wildcard && let Some(other) = sharing_port(config, listener) {
@@ -74,17 +75,18 @@ pub(crate) fn bind(
     let bind = |host| BoundListener::bind(host, server.port, &settings(config, name));
     // Another process may hold the port for IPv6 only.
     let dual_stack = also_binds_ipv6(config, listener).then(|| bind("").ok()).flatten();
-    let bound = dual_stack.map_or_else(|| bind(&server.host), Ok);
-    let mut bound = bound.map_err(|error| StartError::Listen { listener: name.clone(), error })?;
-    let is_for_local_clients =
-        server.host == "localhost" && config.broker_listeners().contains(listener);
-    if is_for_local_clients
+    let failed = |error| StartError::Listen { listener: name.clone(), error };
+    let mut bound = dual_stack.map_or_else(|| bind(&server.host), Ok).map_err(failed)?;
+    // A listener that the user has named binds one address, as in Kafka: ACLs and quotas may rely on its family.
+    if loaded.has_default_host
+        && config.broker_listeners().contains(listener)
         && bound.local_addr().is_ipv4()
-        && let Err(error) = bound.add_ipv6_loopback(&settings(config, name))
     {
-        tracing::warn!(
-            "clients that resolve localhost to ::1 reach another process, not listener {listener}: {error}"
-        );
+        let added = bound.add_ipv6_loopback(&settings(config, name));
+        // An ephemeral port is free only for IPv4.
+        if server.port != 0 {
+            added.map_err(failed)?;
+        }
     }
     Ok(bound)
 }
@@ -271,17 +273,26 @@ fn settings(config: &BrokerConfig, listener: &str) -> Settings {
 mod tests {
     use super::*;
 
+    fn load(listeners: &str) -> Loaded {
+        let pairs =
+            [("listeners", listeners), ("advertised.listeners", "PLAINTEXT://localhost:9092")];
+        let overrides = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        crate::Options { overrides, data_dir: Some("/d".into()), ..crate::Options::default() }
+            .load()
+            .unwrap()
+    }
+
+    fn bind_first(listeners: &str) -> Result<BoundListener, StartError> {
+        let loaded = load(listeners);
+        bind(&loaded, &loaded.config.broker_listeners()[0])
+    }
+
     #[test]
     fn the_ipv4_wildcard_binds_like_an_empty_host_unless_its_port_is_shared() {
-        let load = |listeners: &str| {
-            let listeners = format!("{listeners},CONTROLLER://localhost:0");
-            BrokerConfig::load(None, &[("listeners", &listeners)]).unwrap().0
-        };
         let [wildcard, empty] = ["PLAINTEXT://0.0.0.0:0", "PLAINTEXT://:0"]
-            .map(load)
-            .map(|config| bind(&config, &config.broker_listeners()[0]).unwrap().local_addr().ip());
+            .map(|listeners| bind_first(listeners).unwrap().local_addr().ip());
         assert_eq!(wildcard, empty);
-        let shared = load("PLAINTEXT://0.0.0.0:9092,SSL://[::1]:9092");
+        let shared = load("PLAINTEXT://0.0.0.0:9092,SSL://[::1]:9092").config;
         assert!(!also_binds_ipv6(&shared, &shared.broker_listeners()[0]));
     }
 
@@ -291,10 +302,8 @@ mod tests {
         let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
         for ipv4 in ["0.0.0.0", "127.0.0.1"] {
-            let listeners =
-                format!("SSL://[::]:{port},PLAINTEXT://{ipv4}:{port},CONTROLLER://localhost:0");
-            let config = BrokerConfig::load(None, &[("listeners", &listeners)]).unwrap().0;
-            let error = bind(&config, &config.broker_listeners()[0]).err().unwrap().to_string();
+            let listeners = format!("SSL://[::]:{port},PLAINTEXT://{ipv4}:{port}");
+            let error = bind_first(&listeners).err().unwrap().to_string();
             assert!(error.contains("conflicts with the listener PLAINTEXT"), "{error}");
             assert!(!error.contains("stop the process"), "{error}");
         }

@@ -3,7 +3,7 @@
 //! See [`BrokerConfig::unsafe_settings`] for their consequences.
 
 use ottla_broker::security::Sasl;
-use ottla_client::java::{Definition, JvmOptions, KAFKA_OPTS};
+use ottla_client::java::{self, Definition, JvmOptions, KAFKA_OPTS};
 use ottla_config::{BrokerConfig, Source};
 use ottla_security::sasl::Mechanism;
 
@@ -13,6 +13,10 @@ use crate::security::sasl;
 const HANDLER: &str = "sasl.server.callback.handler.class";
 const UNSECURED_HANDLER: &str = "org.apache.kafka.common.security.oauthbearer.internals.unsecured.\
                                  OAuthBearerUnsecuredValidatorCallbackHandler";
+
+/// The starts of the lines in a file of security properties that affect TLS.
+const RESTRICTIONS: [&str; 6] =
+    ["fips.", "include", "jdk.certpath.", "jdk.tls.", "ocsp.", "security.provider."];
 
 /// A setting's name and its problem.
 type Problem = (String, String);
@@ -63,7 +67,10 @@ fn jvm_problems(config: &BrokerConfig, options: &JvmOptions) -> Vec<Problem> {
     let providers =
         values(config, |key| key.starts_with("config.providers.") && key.ends_with(".class"));
     let has_tls = config.listeners().any(|listener| listener.protocol.has_tls());
-    let has_https = urls.iter().any(|url| url.starts_with("https:"));
+    let has_own_trust = values(config, |key| key.ends_with("sasl.jaas.config"))
+        .iter()
+        .any(|it| it.contains("ssl.truststore."));
+    let has_https = !has_own_trust && urls.iter().any(|url| url.starts_with("https:"));
     let has_kerberos = mechanisms.contains(&Mechanism::Gssapi);
 
     let mut problems = Vec::new();
@@ -75,7 +82,7 @@ fn jvm_problems(config: &BrokerConfig, options: &JvmOptions) -> Vec<Problem> {
     };
     let own_settings =
         "restrict TLS with the ssl.* settings, and remove the property from Ottla's environment";
-    check("java.security.properties", &|_| has_tls, own_settings);
+    check("java.security.properties", &|it| has_tls && restricts_tls(it), own_settings);
     let moved = "move it to KAFKA_OPTS";
     check("javax.net.ssl.trustStore", &|it| has_https && it.variable != KAFKA_OPTS, moved);
     check("java.security.krb5.conf", &|it| has_kerberos && it.variable != KAFKA_OPTS, moved);
@@ -91,6 +98,14 @@ fn jvm_problems(config: &BrokerConfig, options: &JvmOptions) -> Vec<Problem> {
     check("org.apache.kafka.sasl.oauthbearer.allowed.urls", &|it| lacks_any(it, &urls), conflict);
     check("org.apache.kafka.automatic.config.providers", &|it| lacks_any(it, &providers), conflict);
     problems
+}
+
+/// Whether a file of security properties may restrict TLS. Many only set the lifetime of cached host names.
+fn restricts_tls(definition: &Definition) -> bool {
+    let Ok(text) = std::fs::read_to_string(java::path(&definition.value)) else { return true };
+    let is_restriction =
+        |line: &str| RESTRICTIONS.iter().any(|start| line.trim_start().starts_with(start));
+    text.lines().any(is_restriction)
 }
 
 /// The static values of the selected keys.

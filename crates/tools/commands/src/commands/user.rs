@@ -175,7 +175,7 @@ async fn remove(
     // Users who remove themselves lose their connection with its credential, so that one goes last.
     hashes.sort_by_key(|hash| Some(*hash) == cluster.target.access.scram_hash());
     let before = cluster.find_credentials(user).await;
-    if hashes.is_empty() {
+    if hashes.is_empty() && !before.has_other_login() {
         warn(&before, &hashes);
         let text = format!("user {user} does not exist; run `ottla user list` to list users");
         return Err(Failure::NotFound(text));
@@ -190,7 +190,7 @@ async fn remove(
     warn(&before, &hashes);
     if before.has_other_login() {
         return Err(Failure::Failed(format!(
-            "deleted the SCRAM credentials of user {user}, but the user can still log in; follow the warnings above"
+            "user {user} has no SCRAM credential left, but can still log in; follow the warnings above"
         )));
     }
     out.report(&json!({"user": user}), || {

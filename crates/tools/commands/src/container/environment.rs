@@ -192,8 +192,9 @@ impl Environment {
             return None;
         }
         if let Some(why) = ignore_reason(name, value) {
-            let is_misspelled = why == NO_SUCH_SETTING && !value.trim().is_empty();
-            if let Some(problem) = near_miss(&key_of(name)).filter(|_| is_misspelled) {
+            if why == NO_SUCH_SETTING
+                && let Some(problem) = near_miss(&key_of(name), value)
+            {
                 self.near_misses.insert(name.to_owned(), format!("{name}: {problem}"));
             }
             return Some(why);

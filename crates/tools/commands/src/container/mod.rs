@@ -214,8 +214,8 @@ fn check_id(settings: &Settings) -> Result<(), String> {
 
 fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
     let (mut config, warnings) = load(text, environment)?;
-    let unused_users = security::unused_users(&config, &environment.security);
-    config.add_unsafe_settings(environment.near_misses.clone().into_iter().chain(unused_users));
+    config.add_unsafe_settings(security::unsafe_variables(&config, &environment.security));
+    config.add_unsafe_settings(environment.near_misses.clone());
     let gateway = host::gateway();
     if gateway.is_some() {
         print_network_notes(&config, text);

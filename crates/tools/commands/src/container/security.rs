@@ -185,17 +185,41 @@ fn use_node_user(settings: &mut Settings) -> Outcome {
     Ok(())
 }
 
-/// Returns the name and the problem of [`USERS_DIR`], if no listener authenticates its users.
-pub(super) fn unused_users(
-    config: &BrokerConfig,
-    variables: &Variables,
-) -> Option<(String, String)> {
-    variables.get(USERS_DIR).ok()??;
-    let has_sasl = config.listeners().any(|listener| listener.protocol.has_sasl());
-    let problem =
-        "has no effect, because no listener uses SASL; change KAFKA_LISTENER_SECURITY_PROTOCOL_MAP";
-    (!has_sasl && config.is_broker())
-        .then(|| (USERS_DIR.to_owned(), format!("{USERS_DIR} {problem}")))
+/// Returns each variable that asks for authentication which no listener performs, with its problem.
+pub(super) fn unsafe_variables(config: &BrokerConfig, variables: &Variables) -> Settings {
+    // A dedicated controller may share its variables with the brokers.
+    let lacks = |has: fn(SecurityProtocol) -> bool| {
+        config.is_broker() && !config.listeners().any(|it| has(it.protocol))
+    };
+    let reason = |name: &str| {
+        let value = variables.get(name).ok()??;
+        if name == USERS_DIR {
+            return lacks(SecurityProtocol::has_sasl).then(|| "no listener uses SASL".to_owned());
+        }
+        let listener =
+            name.strip_prefix("KAFKA_TLS_")?.strip_suffix("CLIENT_AUTH")?.trim_end_matches('_');
+        if !value.eq_ignore_ascii_case("required") {
+            return None;
+        }
+        if listener.is_empty() {
+            return lacks(SecurityProtocol::has_tls).then(|| "no listener uses TLS".to_owned());
+        }
+        let has_tls = config.protocol(listener).is_some_and(SecurityProtocol::has_tls);
+        (!has_tls).then(|| format!("no listener with TLS is named {listener}"))
+    };
+    let problem = |name: &str| {
+        let advice = "correct it or KAFKA_LISTENER_SECURITY_PROTOCOL_MAP";
+        Some((
+            name.to_owned(),
+            format!("{name} has no effect, because {}; {advice}", reason(name)?),
+        ))
+    };
+    variables
+        .0
+        .keys()
+        .map(|name| name.strip_suffix("_FILE").unwrap_or(name))
+        .filter_map(problem)
+        .collect()
 }
 
 /// The initial ACLs of a new cluster.
@@ -222,8 +246,13 @@ pub(super) fn first_users(
         "sasl.mechanism.controller.protocol",
     ];
     let names: Vec<_> = keys.into_iter().flat_map(texts).collect();
-    let is_used = |mechanism: &Mechanism| names.iter().any(|name| name == mechanism.name());
     let Some(users) = Users::read(variables)? else { return Ok(Vec::new()) };
+    // Without a SASL listener, these users create no cluster. The volume must have them once the user adds that listener.
+    let awaits_listener =
+        !matches!(users.source, Source::Variables) && !config.is_set("sasl.enabled.mechanisms");
+    let is_used = |mechanism: &Mechanism| {
+        awaits_listener || names.iter().any(|name| name == mechanism.name())
+    };
     let mut made = Vec::new();
     for mechanism in Mechanism::ALL.into_iter().filter(is_used) {
         let Mechanism::Scram(hash) = mechanism else { continue };
@@ -494,6 +523,31 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    #[test]
+    fn a_variable_that_asks_for_authentication_needs_its_listener() {
+        for (protocol, variable, is_unsafe) in [
+            ("PLAINTEXT", "KAFKA_USERS_DIR=/a", true),
+            ("SASL_SSL", "KAFKA_USERS_DIR=/a", false),
+            ("PLAINTEXT", "KAFKA_TLS_CLIENT_AUTH=required", true),
+            ("PLAINTEXT", "KAFKA_TLS_CLIENT_AUTH=none", false),
+            ("SSL", "KAFKA_TLS_PLAINTEXTS_CLIENT_AUTH=required", true),
+            ("SSL", "KAFKA_TLS_PLAINTEXT_CLIENT_AUTH=required", false),
+        ] {
+            let map = format!("PLAINTEXT:{protocol},CONTROLLER:PLAINTEXT");
+            let (config, _) = BrokerConfig::load(
+                None,
+                &[("listener.security.protocol.map", &map), ("sasl.enabled.mechanisms", "GSSAPI")],
+            )
+            .unwrap();
+            let variables = super::super::environment::Environment::of(variable).security;
+            assert_eq!(
+                unsafe_variables(&config, &variables).len(),
+                usize::from(is_unsafe),
+                "{protocol} {variable}"
+            );
+        }
+    }
 
     fn folders(name: &str, files: &[(&str, &str)]) -> (PathBuf, Folders) {
         let dir = ottla_testkit::scratch(name);

@@ -37,8 +37,8 @@ pub(crate) struct AdminTarget<'a> {
 }
 
 impl AdminTarget<'_> {
-    /// Says why the password of `settings` must not go to this listener, which has no TLS.
-    fn password_risk(&self, settings: &Properties) -> Option<String> {
+    /// Says why the credentials for the cluster of `settings` must not go to this listener, which has no TLS.
+    fn login_risk(&self, settings: &Properties) -> Option<String> {
         let has = |keys: &[&str], part: &str| {
             settings.first(keys).is_some_and(|it| it.to_ascii_uppercase().contains(part))
         };
@@ -48,7 +48,7 @@ impl AdminTarget<'_> {
             let port = address.rsplit(':').next().unwrap_or_default();
             return (has_tls || has(&["sasl.mechanism", "sasl.mechanisms"], "SCRAM")).then(|| {
                 format!(
-                    "the password would cross the network to {address} unencrypted; forward the port with `ssh -L \
+                    "the credentials would cross the network to {address} unencrypted; forward the port with `ssh -L \
                      9644:127.0.0.1:{port} NODE`, and run `{}`",
                     this_command_with("127.0.0.1:9644")
                 )
@@ -56,7 +56,7 @@ impl AdminTarget<'_> {
         }
         (has_tls && !self.is_named).then(|| {
             format!(
-                "any local program could listen at {address}, and would get the password unencrypted; if the node listens \
+                "any local program could listen at {address}, and would get the credentials unencrypted; if the node listens \
                  there, run `{}`",
                 this_command_with(address)
             )
@@ -88,8 +88,8 @@ pub(crate) struct Admin {
     address: String,
     /// The JSON body to send when logging in: a token, or a user and password.
     credentials: Option<Value>,
-    /// Why the user's password is not among the credentials.
-    password_risk: Option<String>,
+    /// Why the user's credentials are withheld.
+    login_risk: Option<String>,
     cookie: Option<String>,
 }
 
@@ -100,11 +100,10 @@ impl Admin {
             target.settings.map(|path| Properties::read(path)?.resolved()).transpose()?;
         let settings = settings.unwrap_or_default();
         let token = std::env::var(TOKEN_VARIABLE).ok().filter(|token| !token.is_empty());
-        let password = password(&settings).filter(|_| token.is_none());
-        let password_risk = password.as_ref().and_then(|_| target.password_risk(&settings));
-        let credentials = token
-            .map(|token| json!({"token": token}))
-            .or(password.filter(|_| password_risk.is_none()));
+        let credentials =
+            token.map(|token| json!({"token": token})).or_else(|| password(&settings));
+        let login_risk = credentials.as_ref().and_then(|_| target.login_risk(&settings));
+        let credentials = credentials.filter(|_| login_risk.is_none());
         // A redirect could lead the credentials to another address.
         let config = Agent::config_builder()
             .timeout_global(Some(TIMEOUT))
@@ -116,7 +115,7 @@ impl Admin {
             agent: config.into(),
             address: target.address.clone(),
             credentials,
-            password_risk,
+            login_risk,
             cookie: None,
         })
     }
@@ -128,7 +127,7 @@ impl Admin {
         if troubles.get("redacted") != Some(&Value::Bool(true)) {
             return false;
         }
-        if let Some(risk) = &self.password_risk {
+        if let Some(risk) = &self.login_risk {
             warn(&format!("continuing without a login, so the node hides details: {risk}"));
         }
         is_loopback(&self.address) && self.log_in().is_ok_and(|has_session| has_session)
@@ -146,7 +145,7 @@ impl Admin {
         if response.status() != StatusCode::UNAUTHORIZED {
             return read(response);
         }
-        if let Some(risk) = &self.password_risk {
+        if let Some(risk) = &self.login_risk {
             return Err(Failure::Access(format!("the console requires a login, but {risk}")));
         }
         if !self.log_in()? {

@@ -86,8 +86,19 @@ pub(super) async fn set(ctx: Context<'_>) -> Handled<Changed> {
         let steps = wanted.iter().map(|hash| (*hash, Some(&password)));
         let steps: Vec<_> = steps.chain(obsolete.map(|hash| (*hash, None))).collect();
         let before = kafka.find_credentials(name).await;
+        let deletes = steps.iter().any(|(_, password)| password.is_none());
+        if let Some(risk) = before.removal_risk().filter(|_| deletes) {
+            return Err(ApiError::new(
+                StatusCode::CONFLICT,
+                format!("select all of its mechanisms: {risk}"),
+            ));
+        }
         apply(ctx, &mut kafka, name, &steps).await?;
-        let note = if existing.is_empty() { "" } else { " Its connections stay open." };
+        let note = match (existing.is_empty(), deletes) {
+            (true, _) => "",
+            (false, true) => " Its connections with the other mechanism close.",
+            (false, false) => " Its connections stay open.",
+        };
         Ok(with_warnings(format!("Set the password of user {name}.{note}"), &before))
     };
     ctx.administer(change, (Operation::Alter, Resource::Cluster), work).await
