@@ -1,6 +1,6 @@
 """Upgrades three nodes of an older commit to this tree by a rolling restart under load.
 
-    programs/run upgrade-test COMMIT
+    programs/run upgrade-test [--rollback] COMMIT
     OTTLA_OLD_BIN=old/ottla OTTLA_BIN=new/ottla upgrade-test [COMMIT]
 
 The old cluster gets SCRAM users and ACLs, idempotent and transactional producers, a classic, a consumer, a share and a streams
@@ -52,7 +52,7 @@ def build(commit: str) -> Path:
     return binary
 
 
-def upgrade(cluster: Cluster, running: list[workloads.Workload], binary: Path) -> None:
+def roll(cluster: Cluster, running: list[workloads.Workload], binary: Path) -> None:
     def settle() -> None:
         health.wait_for(lambda: health.out_of_sync(cluster), 90)
         health.wait_for_voters(cluster, 60)
@@ -72,7 +72,9 @@ def upgrade(cluster: Cluster, running: list[workloads.Workload], binary: Path) -
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("commit", nargs="?", help="the older commit; not built if OTTLA_OLD_BIN is set")
-    commit, prebuilt = parser.parse_args().commit, os.environ.get("OTTLA_OLD_BIN")
+    parser.add_argument("--rollback", action="store_true", help="return to the older commit by a second rolling restart, then verify")
+    options = parser.parse_args()
+    commit, prebuilt = options.commit, os.environ.get("OTTLA_OLD_BIN")
     if not commit and not prebuilt:
         parser.error("name the older commit (make upgrade-test FROM=COMMIT), or its binary in OTTLA_OLD_BIN")
     try:
@@ -100,7 +102,9 @@ def main() -> int:
             "streams-group": workloads.StreamsGroup(cluster, cleanup),
             "compacted-topics": upgrade_checks.CompactedReplicas(cluster),
         }
-        if not passes("rolling-restart", lambda: upgrade(cluster, list(running.values()), new)):
+        if not passes("rolling-restart", lambda: roll(cluster, list(running.values()), new)):
+            return 1
+        if options.rollback and not passes("rollback", lambda: roll(cluster, list(running.values()), old)):
             return 1
         verdicts = [passes("group-types", lambda: workloads.check_group_types(address))]
         verdicts += [passes(name, workload.verify) for name, workload in running.items()]

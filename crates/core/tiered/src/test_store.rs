@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use ottla_locks::Mutex;
@@ -17,6 +18,8 @@ pub struct TestStore {
     pub(crate) objects: Mutex<BTreeMap<String, Bytes>>,
     /// While it is set, every operation fails with this kind of error.
     pub failure: Mutex<Option<StoreErrorKind>>,
+    /// While it is set, operations stay queued.
+    pub is_paused: AtomicBool,
     /// The key of each `get`, in request order.
     pub(crate) gets: Mutex<Vec<String>>,
     queue: Mutex<VecDeque<Operation>>,
@@ -35,7 +38,7 @@ impl TestStore {
 
     /// Runs operations, including those that their callbacks queue, until none is left.
     pub fn run_all(&self) {
-        while self.run_queued() > 0 {}
+        while !self.is_paused.load(Ordering::Relaxed) && self.run_queued() > 0 {}
     }
 
     fn submit<T: 'static>(

@@ -1,6 +1,7 @@
 //! Tiered storage on a virtual clock: long waits, and states that random seeds rarely reach.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use ottla_protocol::records::batches;
 use ottla_storage::EpochCache;
@@ -64,20 +65,7 @@ impl Cluster {
     }
 
     fn fetch_events(&mut self, offset: i64) -> m::fetch_response::PartitionData {
-        let partition = FetchPartition {
-            fetch_offset: offset,
-            partition_max_bytes: 1 << 20,
-            ..Default::default()
-        };
-        let topic =
-            FetchTopic { topic: TOPIC.1.into(), partitions: vec![partition], ..Default::default() };
-        let request = FetchRequest {
-            max_wait_ms: 3000,
-            min_bytes: 1,
-            topics: vec![topic],
-            ..Default::default()
-        };
-        self.ask(1, 12, &request).unwrap().responses.remove(0).partitions.remove(0)
+        self.ask(1, 12, &fetch_at(offset, 3000)).unwrap().responses.remove(0).partitions.remove(0)
     }
 
     /// Asserts that a Fetch at `offset` begins with that offset's record.
@@ -93,6 +81,33 @@ impl Cluster {
 
 fn value(offset: i64) -> String {
     format!("{offset:0RECORD_BYTES$}")
+}
+
+fn fetch_at(fetch_offset: i64, max_wait_ms: i32) -> FetchRequest {
+    let partition =
+        FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };
+    let topic =
+        FetchTopic { topic: TOPIC.1.into(), partitions: vec![partition], ..Default::default() };
+    FetchRequest { max_wait_ms, min_bytes: 1, topics: vec![topic], ..Default::default() }
+}
+
+/// brod waits for 10 s, and skips an offset after an empty response. KafkaJS waits for 5 s.
+#[test]
+fn only_a_patient_client_gets_an_error_for_a_slow_download() {
+    let store = Arc::new(TestStore::default());
+    let mut cluster = Cluster::start_tiered(&store);
+    store.is_paused.store(true, Ordering::Relaxed);
+    for (max_wait_ms, error_code) in [(5000, 0), (10_000, ErrorCode::NotLeaderOrFollower as i16)] {
+        let mut client = cluster.node(1).connect();
+        client.ask(cluster.node(1), 12, &fetch_at(0, max_wait_ms));
+        client.settle(cluster.node(1));
+        cluster.run_for(i64::from(max_wait_ms) + 100);
+        client.settle(cluster.node(1));
+        let response = client.answer::<FetchRequest>(12).unwrap();
+        assert_eq!(response.responses[0].partitions[0].error_code, error_code, "{max_wait_ms}");
+    }
+    store.is_paused.store(false, Ordering::Relaxed);
+    cluster.assert_readable(0);
 }
 
 /// The outage delays the deletion of the disabled topic's objects until it is tiered again.

@@ -269,6 +269,7 @@ mod tests {
         let reserve = Reserve::new(&dir, Some(1 << 20)).unwrap();
         for (name, used) in [
             ("__user-0/0.log.cleaned", 0),
+            ("__share_group_dead_letters-0/0.log", 6),
             ("__consumer_offsets-7/0.log", 6),
             ("__remote_log_metadata-7/0.log", 9),
             ("app.log-0/0.snapshot", 12),
