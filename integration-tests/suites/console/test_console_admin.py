@@ -289,9 +289,9 @@ def test_settings_are_edited_and_reset(node, browser):
 
 
 def test_a_secret_setting_is_never_shown(node, browser):
-    fields = {"name": "custom.password", "value": PASSWORD}
+    fields = {"name": "listener.name.plaintext.ssl.key.password", "value": PASSWORD}
     act(browser, "config/1", "Add a setting…", fields, "ALTER_CONFIGS the CLUSTER", overrides(node, "--broker", "1"))
-    browser.shows_row("custom.password", "hidden")
+    browser.shows_row("listener.name.plaintext.ssl.key.password", "hidden")
     assert PASSWORD not in browser.driver.page_source, "the secret is in the page"
 
 

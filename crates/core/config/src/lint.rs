@@ -11,12 +11,13 @@ use crate::keys::{self, find_broker};
 use crate::{protection, topic_limits};
 
 /// The keys, besides those of TLS and SASL, that a `listener.name.NAME.` prefix can override.
-const PER_LISTENER: [&str; 7] = [
+const PER_LISTENER: [&str; 8] = [
     "connection.failed.authentication.delay.ms",
     "connections.max.idle.ms",
     "connections.max.reauth.ms",
     "max.connection.creation.rate",
     "max.connections",
+    "principal.builder.class",
     "socket.receive.buffer.bytes",
     "socket.send.buffer.bytes",
 ];
@@ -39,8 +40,8 @@ fn open_listeners(config: &BrokerConfig) -> impl Iterator<Item = Warning> {
 
 /// Warns about a setting with a listener prefix that no listener reads.
 pub(crate) fn ignored_override(name: &str) -> Option<Warning> {
-    let key =
-        find_broker(name).filter(|row| row.name != name && row.support == Support::Read)?.name;
+    let has_effect = |support| matches!(support, Support::Read | Support::Refused);
+    let key = find_broker(name).filter(|row| row.name != name && has_effect(row.support))?.name;
     let is_per_listener = key.starts_with("ssl.")
         || (key.starts_with("sasl.") && !key.starts_with("sasl.mechanism."))
         || PER_LISTENER.contains(&key);

@@ -281,7 +281,9 @@ fn an_inter_broker_password_is_accepted_only_if_no_other_listener_has_sasl() {
             "listener.name.internal.plain.sasl.jaas.config=PlainLoginModule required \
              username=root password=initial user_root=initial;",
         ];
-        let node = Node::start(&format!("inter-broker-{want}"), &[&SASL[..], &internal].concat());
+        // A listener without SASL must not have a login module.
+        let shared = if protocol == "PLAINTEXT" { &SASL[..3] } else { &SASL[..] };
+        let node = Node::start(&format!("inter-broker-{want}"), &[shared, &internal].concat());
         let credentials = json!({"user": "root", "password": "initial"});
         assert_eq!(status(&node.post("/api/v1/session", "", &credentials)), want, "{protocol}");
     }

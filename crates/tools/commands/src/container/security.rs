@@ -627,7 +627,11 @@ mod tests {
         let path = text(&dir);
         let variables = [(USERS_DIR, path.as_str())];
         let (settings, note) = completed(ALL_SASL, &variables, &folders).unwrap();
-        assert_eq!((settings["super.users"].as_str(), note), ("User:ottla-node", None));
+        assert_eq!((settings.get("super.users"), note), (None, None), "without an authorizer");
+        let mut authorized = settings.clone();
+        authorized.insert("authorizer.class.name".to_owned(), "StandardAuthorizer".to_owned());
+        use_node_user(&mut authorized).unwrap();
+        assert_eq!(authorized["super.users"], "User:ottla-node");
         let admin = fs::read_to_string(dir.join("password")).unwrap();
         assert!(settings.values().all(|value| !value.contains(&admin)));
         for (listener, want) in

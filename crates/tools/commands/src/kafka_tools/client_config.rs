@@ -185,7 +185,7 @@ mod tests {
     #[test]
     fn every_applied_property_changes_a_setting() {
         let is_security =
-            |name: &str| ["ssl.", "sasl.", "config."].iter().any(|s| name.contains(s));
+            |name: &str| ["ssl.", "sasl.", "https.", "config."].iter().any(|s| name.contains(s));
         for row in client_properties::TABLE.iter().filter(|row| row.rule == Rule::Applied) {
             let values = match row.kind {
                 Kind::Choice(all) => all,

@@ -85,7 +85,7 @@ fn changes() -> Vec<(&'static str, Value, [&'static str; 3])> {
     let on_cluster = |operation| [operation, "CLUSTER", "kafka-cluster"];
     let on_topic = |operation| [operation, "TOPIC", "orders"];
     let bobs = acl("User:bob", "READ", "TOPIC", "orders");
-    let secret = json!({"set": {"custom.password": SECRET}});
+    let secret = json!({"set": {"listener.name.client.ssl.key.password": SECRET}});
     vec![
         ("POST topics", json!({"name": "new"}), ["CREATE", "TOPIC", "new"]),
         ("POST topics/orders/partitions", json!({"count": 3}), on_topic("ALTER")),
@@ -152,7 +152,7 @@ fn each_change_needs_a_session_and_its_acl_and_is_audited_without_secrets() {
         alice.ok(request, &body);
         root.ok("DELETE acls", &with(grant, "confirm", "User:alice"));
     }
-    let hidden = root.setting("brokers/1/config", "custom.password");
+    let hidden = root.setting("brokers/1/config", "listener.name.client.ssl.key.password");
     assert_eq!((&hidden["value"], &hidden["sensitive"]), (&Value::Null, &json!(true)));
     root.fails(
         "POST brokers/1/config",
