@@ -150,7 +150,9 @@ impl BrokerConfig {
         match Self::new(settings) {
             Ok(config) => {
                 warnings.extend(lint::warnings(&config));
-                let unsafe_settings = protection::unsafe_settings(&config);
+                let lines = crate::properties::parse(file.unwrap_or_default())?;
+                let mut unsafe_settings = protection::lifted_restrictions(&lines);
+                unsafe_settings.extend(protection::unsafe_settings(&config));
                 Ok((Self { provided, unsafe_settings, ..config }, warnings))
             }
             Err(error) => Err(provided.redact_error(error)),

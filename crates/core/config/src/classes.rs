@@ -128,6 +128,9 @@ pub(crate) fn problem(name: &str, value: &str) -> Option<String> {
     if accepted.iter().any(|accepted| accepted == class) {
         return None;
     }
+    if accepted.iter().any(|accepted| accepted == class.trim_matches(['"', '\''])) {
+        return Some(format!("{name}={class}: the quotes are part of the value; remove them"));
+    }
     let advice = match accepted.as_slice() {
         [] if row.name == POLICY_CLASS => format!(
             "Remove the setting if the limits {REPLICATION_FACTOR_MIN} and {PARTITIONS_MAX} can \

@@ -8,7 +8,7 @@ use crate::def::Support;
 use crate::error::Warning;
 use crate::group::assignor_name;
 use crate::keys::{self, find_broker};
-use crate::{protection, topic_limits};
+use crate::topic_limits;
 
 /// The keys, besides those of TLS and SASL, that a `listener.name.NAME.` prefix can override.
 const PER_LISTENER: [&str; 8] = [
@@ -27,15 +27,7 @@ pub(crate) fn warnings(config: &BrokerConfig) -> Vec<Warning> {
     let file = config.layer(Source::StaticBroker).into_iter().flatten();
     let overrides = file.filter_map(|(name, _)| ignored_override(name));
     let limits = topic_limits::warnings(config);
-    let others = assignors(config).chain(values(config)).chain(open_listeners(config));
-    overrides.chain(others).chain(limits).collect()
-}
-
-/// Warns of the open listeners that are not among the [`BrokerConfig::protection_gaps`].
-fn open_listeners(config: &BrokerConfig) -> impl Iterator<Item = Warning> {
-    let open = protection::open_listeners(config);
-    open.filter(|(listener, _)| !protection::is_on_all_interfaces(listener))
-        .map(|(_, problem)| Warning::new(problem))
+    overrides.chain(assignors(config)).chain(values(config)).chain(limits).collect()
 }
 
 /// Warns about a setting with a listener prefix that no listener reads.

@@ -3,6 +3,7 @@
 //! An [unsafe setting](BrokerConfig::unsafe_settings) keeps a controller from bootstrapping a new cluster. It stops no
 //! node of an existing cluster, where it is one of the [gaps](BrokerConfig::protection_gaps) that health reports.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use crate::broker::{BrokerConfig, Settings, Source};
@@ -10,6 +11,7 @@ use crate::classes::MECHANISMS;
 use crate::keys::{self, find_broker};
 use crate::listener::{Listener, SecurityProtocol};
 use crate::near_miss::{is_protective, near_miss};
+use crate::properties::Property;
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
 const ENABLED_MECHANISMS: &str = "sasl.enabled.mechanisms";
@@ -30,13 +32,37 @@ pub(crate) fn unsafe_settings(config: &BrokerConfig) -> Settings {
     file.filter_map(judge).collect()
 }
 
+/// Returns each key whose last line in a file lifts the restriction of an earlier line, with its problem.
+pub(crate) fn lifted_restrictions(file: &[Property]) -> Settings {
+    let last: BTreeMap<&str, &Property> = file.iter().map(|it| (it.key.as_str(), it)).collect();
+    let judge = |earlier: &Property| {
+        let later = last.get(earlier.key.as_str()).filter(|later| !is_restriction(later))?;
+        let problem = format!(
+            "{} on line {} has no effect, because line {} sets it again; remove one of them",
+            earlier.key, earlier.line, later.line
+        );
+        Some((earlier.key.clone(), problem))
+    };
+    file.iter().filter(|it| is_restriction(it)).filter_map(judge).collect()
+}
+
+fn is_restriction(Property { key, value, .. }: &Property) -> bool {
+    let value = value.trim();
+    match find_broker(key).map(|row| row.name) {
+        Some(CLIENT_AUTH) => value.eq_ignore_ascii_case("required"),
+        Some(ALLOW_EVERYONE) => value.eq_ignore_ascii_case("false"),
+        Some("authorizer.class.name") => !value.is_empty(),
+        _ => false,
+    }
+}
+
 fn problem(config: &BrokerConfig, name: &str, value: &str) -> Option<String> {
     match name {
         CLIENT_AUTH if value.eq_ignore_ascii_case("required") => unused_client_auth(config),
         ALLOW_EVERYONE if value.eq_ignore_ascii_case("true") => None,
         ALLOW_EVERYONE | "super.users" if !config.has_authorizer() => Some(format!(
             "{name} has no effect without an authorizer, so every client may do everything; set \
-             authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer, or remove it"
+             authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer, or remove it if you want no ACLs"
         )),
         _ => match find_broker(name) {
             Some(row) if row.name != name && is_protective(row.name) => {
@@ -125,17 +151,28 @@ fn unused_client_auth(config: &BrokerConfig) -> Option<String> {
     if protocols.contains(&SecurityProtocol::Ssl) {
         return None;
     }
+    if !protocols.contains(&SecurityProtocol::SaslSsl) {
+        return Some(without_listener(CLIENT_AUTH, "TLS"));
+    }
+    client_auth_for_sasl(config)
+}
+
+/// Says that `ssl.client.auth=required` misses a SASL_SSL listener, unless an SSL listener explains the setting.
+fn client_auth_for_sasl(config: &BrokerConfig) -> Option<String> {
     let own_key = |listener: &Listener| {
         format!("listener.name.{}.{CLIENT_AUTH}", listener.name.to_ascii_lowercase())
     };
-    let with_tls = config.listeners().filter(|listener| listener.protocol.has_tls());
-    if let Some(key) = with_tls.map(own_key).find(|key| !config.is_set(key)) {
-        return Some(format!(
-            "{CLIENT_AUTH}=required does not apply to SASL_SSL listeners, so clients need no certificate; set \
-             {key}=required, or remove the setting"
-        ));
+    let without_own_key = |protocol| {
+        config.listeners().find(|it| it.protocol == protocol && !config.is_set(&own_key(it)))
+    };
+    if without_own_key(SecurityProtocol::Ssl).is_some() {
+        return None;
     }
-    (!protocols.contains(&SecurityProtocol::SaslSsl)).then(|| without_listener(CLIENT_AUTH, "TLS"))
+    Some(format!(
+        "{CLIENT_AUTH}=required does not apply to SASL_SSL listeners, so clients need no certificate; set \
+         {}=required, or remove the setting",
+        own_key(without_own_key(SecurityProtocol::SaslSsl)?)
+    ))
 }
 
 /// The protocols for which a setting without a prefix may be meant. A dedicated controller may share its file with the
@@ -164,11 +201,16 @@ impl BrokerConfig {
         let idle = file.filter_map(|(name, value)| {
             Some((name.clone(), idle_setting(self, name, value.trim())?))
         });
-        let open = open_listeners(self).filter(|(listener, _)| is_on_all_interfaces(listener));
-        let open = open.map(|(listener, problem)| (format!("listener {}", listener.name), problem));
         let min_isr = overridden_min_isr(self)
             .map(|problem| (keys::MIN_INSYNC_REPLICAS.name().to_owned(), problem));
-        idle.chain(open).chain(min_isr).chain(self.unsafe_settings().clone()).collect()
+        let unsafe_settings = self.unsafe_settings().clone();
+        idle.chain(open_listeners(self)).chain(min_isr).chain(unsafe_settings).collect()
+    }
+
+    /// Whether a listener authenticates its clients, but no authorizer tells them apart. That may be intended.
+    #[must_use]
+    pub fn authenticates_without_acls(&self) -> bool {
+        !self.has_authorizer() && self.listeners().any(|it| self.requires_authentication(&it.name))
     }
 }
 
@@ -181,6 +223,9 @@ fn idle_setting(config: &BrokerConfig, name: &str, value: &str) -> Option<String
         let is_unused = !protocols_in_use(config).contains(&SecurityProtocol::of(value)?);
         return (is_unused && !value.eq_ignore_ascii_case("PLAINTEXT"))
             .then(|| without_listener(name, value));
+    }
+    if name == CLIENT_AUTH && value.eq_ignore_ascii_case("required") {
+        return client_auth_for_sasl(config);
     }
     let key = find_broker(name)?.name;
     let (feature, has): (_, fn(SecurityProtocol) -> bool) = match key {
@@ -227,7 +272,7 @@ fn overridden_min_isr(config: &BrokerConfig) -> Option<String> {
 }
 
 /// Returns the listeners through which other machines can bypass the authentication of another one, each with its problem.
-pub(crate) fn open_listeners(config: &BrokerConfig) -> impl Iterator<Item = (&Listener, String)> {
+fn open_listeners(config: &BrokerConfig) -> impl Iterator<Item = (String, String)> {
     let authenticates = |listener: &&Listener| config.requires_authentication(&listener.name);
     let applies =
         config.listeners().any(|listener| authenticates(&listener)) && !denies_anonymous(config);
@@ -236,16 +281,10 @@ pub(crate) fn open_listeners(config: &BrokerConfig) -> impl Iterator<Item = (&Li
     open.map(|listener| {
         let problem = format!(
             "listener {listener} serves anonymous clients, although another listener requires authentication; secure it too, \
-             or bind it to localhost or to an address that only trusted machines reach"
+             or bind it to localhost"
         );
-        (listener, problem)
+        (format!("listener {}", listener.name), problem)
     })
-}
-
-/// A listener on a chosen address causes only a warning, because its network may be private.
-pub(crate) fn is_on_all_interfaces(listener: &Listener) -> bool {
-    listener.server.host.is_empty()
-        || listener.server.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
 }
 
 fn is_on_loopback(listener: &Listener) -> bool {
@@ -311,6 +350,13 @@ mod tests {
                 "listener.name.client.ssl.client.auth=required",
                 "map it to SSL or SASL_SSL",
             ),
+            ("SSL", "ssl.client.auth=required ssl.client.auth=none", "line 8 has no effect"),
+            (
+                "SASL_SSL",
+                &format!("{ALLOW_EVERYONE}=false {AUTHORIZER} {ALLOW_EVERYONE}=true"),
+                "line 10 sets it again",
+            ),
+            ("SASL_SSL", &format!("{AUTHORIZER} authorizer.class.name="), "sets it again"),
             ("SASL_SSL", "super.users=User:admin", "without an authorizer"),
             ("SASL_SSL", "allow.everyone.if.no.acl.found=false", "without an authorizer"),
         ] {
@@ -326,6 +372,7 @@ mod tests {
     fn a_setting_that_applies_here_or_on_another_node_is_safe() {
         for (protocol, settings) in [
             ("SSL", "ssl.client.auth=required ssl.keystore.location=/a"),
+            ("SSL", "ssl.client.auth=none ssl.client.auth=required ssl.client.auth=required"),
             (
                 "SSL",
                 "listener.name.other_nodes.ssl.client.auth=required listener.name.other.nodes.ssl.key.password=a",
@@ -360,6 +407,12 @@ mod tests {
             ("SSL", "security.protocol=SASL_SSL"),
             ("SSL", "ssl.client.auth=requested"),
             ("SASL_SSL", "listeners=CLIENT://:9092,CONTROLLER://:9093"),
+            ("SASL_SSL", "listeners=CLIENT://:9092,CONTROLLER://10.0.0.1:9093"),
+            (
+                "SASL_SSL",
+                "listeners=CLIENT://:9092,OTHER_NODES://:9094,CONTROLLER://localhost:9093 \
+                 listener.name.other_nodes.ssl.client.auth=required ssl.client.auth=required",
+            ),
             ("PLAINTEXT", "min.insync.replicas=2"),
         ] {
             let (config, _) =

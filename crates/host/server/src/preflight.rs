@@ -107,6 +107,10 @@ fn inspect<'a>(loaded: &'a Loaded, scope: Scope<'a>) -> Report<'a> {
             Some(&format!("{}. {consequence}", config.redact(problem))),
         );
     }
+    if matches!(scope, Scope::Local { .. }) && config.authenticates_without_acls() {
+        let warning = "every authenticated user may do everything; to enforce ACLs, set authorizer.class.name";
+        report.add("protection", Verdict::Warning, Some(warning));
+    }
     for warning in loaded.warnings.iter().map(ToString::to_string).chain(logged) {
         if !gaps.values().any(|problem| *problem == warning) {
             report.add("settings", Verdict::Warning, Some(&warning));
