@@ -48,10 +48,10 @@ pub(crate) fn lifted_restrictions(file: &[Property]) -> Settings {
 
 fn is_restriction(Property { key, value, .. }: &Property) -> bool {
     let value = value.trim();
-    match find_broker(key).map(|row| row.name) {
-        Some(CLIENT_AUTH) => value.eq_ignore_ascii_case("required"),
-        Some(ALLOW_EVERYONE) => value.eq_ignore_ascii_case("false"),
-        Some("authorizer.class.name") => !value.is_empty(),
+    match find_broker(key).map_or(key.as_str(), |row| row.name) {
+        CLIENT_AUTH => value.eq_ignore_ascii_case("required"),
+        ALLOW_EVERYONE => value.eq_ignore_ascii_case("false"),
+        "authorizer.class.name" => !value.is_empty(),
         _ => false,
     }
 }
