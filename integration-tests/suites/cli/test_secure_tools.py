@@ -300,6 +300,9 @@ def test_a_secure_node_is_made_by_one_command_and_its_files_are_for_clients(node
     command = [install.ottla(), "start", "--secure", directory, "--set", f"ottla.admin.listener=127.0.0.1:{admin_port}"]
     address, java = f"localhost:{port}", str(directory / "java.properties")
     for more in (["--port", str(port)], []):  # The second start finds the directory.
+        if not more:
+            file = directory / "server.properties"
+            file.write_text(re.sub(rf"(?m)^(listeners=.*)//[^:]*:{port}", rf"\1//:{port}", file.read_text()))
         with open(node.directory / "secure.log", "ab") as log:
             process = subprocess.Popen([*command, *more], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         try:
@@ -314,7 +317,9 @@ def test_a_secure_node_is_made_by_one_command_and_its_files_are_for_clients(node
             for config in ([], ["-C", java]):
                 out, errors, code = ottla("health", "-b", address, *config)
                 assert (out.split()[0].strip(":"), code) == ("serving", 0), errors
-            assert "is not valid for 127.0.0.2" in ottla("-b", f"127.0.0.2:{port}", "-C", java, "topic", "list")[1]
+            # Only the edited file listens on that address.
+            error = "Connection refused" if "--port" in more else "is not valid for 127.0.0.2"
+            assert error in ottla("-b", f"127.0.0.2:{port}", "-C", java, "topic", "list")[1]
         finally:
             process.terminate()
             process.wait(30)

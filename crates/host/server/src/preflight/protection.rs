@@ -56,6 +56,11 @@ fn unsigned_tokens(config: &BrokerConfig, listener: &str, sasl: &Sasl) -> Option
     Some((key, problem))
 }
 
+/// Whether the node reads the file that the option names, through the option or through Kerberos's own variable.
+fn is_krb5_conf_read(option: &Definition) -> bool {
+    option.variable == KAFKA_OPTS || std::env::var("KRB5_CONFIG").is_ok_and(|it| it == option.value)
+}
+
 /// Finds the system properties with which Kafka would reject something that this node accepts.
 fn jvm_problems(config: &BrokerConfig, options: &JvmOptions) -> Vec<Problem> {
     let listeners = sasl::settings_of_listeners(config);
@@ -85,7 +90,7 @@ fn jvm_problems(config: &BrokerConfig, options: &JvmOptions) -> Vec<Problem> {
     check("java.security.properties", &|it| has_tls && restricts_tls(it), own_settings);
     let moved = "move it to KAFKA_OPTS";
     check("javax.net.ssl.trustStore", &|it| has_https && it.variable != KAFKA_OPTS, moved);
-    check("java.security.krb5.conf", &|it| has_kerberos && it.variable != KAFKA_OPTS, moved);
+    check("java.security.krb5.conf", &|it| has_kerberos && !is_krb5_conf_read(it), moved);
     let conflict = "it forbids what this node's configuration uses, so change one of the two";
     let lacks_any =
         |it: &Definition, used: &[&str]| !lists(it, "*") && used.iter().any(|one| !lists(it, one));

@@ -50,7 +50,7 @@ def test_a_directory_with_other_data_is_left_alone(tmp_path, monkeypatch):
     home = tmp_path / "home"
     (home / "backup-2024").mkdir(parents=True)
     monkeypatch.chdir(home)
-    for data_dir, message in [(home, "backup-2024 in it for a partition"), ("", "empty data_dir")]:
+    for data_dir, message in [(home, "but holds backup-2024"), ("", "empty data_dir")]:
         with pytest.raises(ottla.StartError, match=message):
             ottla.Broker(data_dir=data_dir)
     assert os.listdir(home) == ["backup-2024"]
