@@ -51,6 +51,10 @@ final class ClusterSettings {
         TestKitNode broker = nodes.brokerNodes().get(id);
         TestKitNode controller = nodes.controllerNodes().get(id);
         Map<String, Object> settings = defaults(id);
+        if (controller == null) {
+            // A broker's own value would override the one that a test gives to the controller.
+            settings.remove("default.replication.factor");
+        }
         Map<String, String> listenerByRole = new TreeMap<>();
         settings.putAll(shared);
         if (broker != null) {
