@@ -355,7 +355,7 @@ def test_a_quota_is_added_edited_and_deleted(node, browser):
         return node.cli("quota", "list")
 
     needs, entity = "ALTER_CONFIGS the CLUSTER", "user etl, default client-id"
-    act(browser, "access", "Add a quota…", {"types": "user,client-id", "user": "etl", "producer_byte_rate": "1048576"}, needs, quotas)
+    act(browser, "access", "Add a quota…", {"types": "user,client-id", "user": "etl", "producer_byte_rate": "1MiB"}, needs, quotas)
     browser.shows_row(entity, "producer_byte_rate 1 MiB/s")
     edited = act(browser, "access", f"Edit quotas of {entity}", {"producer_byte_rate": "", "consumer_byte_rate": "2048"}, needs, quotas)
     assert ("consumer_byte_rate" in edited, "producer_byte_rate" in edited) == (True, False)

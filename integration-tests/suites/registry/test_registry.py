@@ -60,7 +60,7 @@ def test_a_deleted_topic_blocks_writes_until_its_backup_is_restored():
             broker.cli("schema", "delete", "gone", *flags)
         before = broker.registry.ok("GET", "/schemas")
         broker.cli("topic", "backup", "--all", "--to", broker.directory / "backup")
-        broker.cli("topic", "delete", "_schemas")
+        broker.cli("topic", "delete", "_schemas", "--allow-loss")
         assert "it was deleted" in broker.registry.call("POST", "/subjects/kept", {"schema": fixed("kept")})[1].get("message", "")
         assert broker.registry.ok("GET", "/schemas/ids/1")["schema"] == fixed("kept")
         broker.kill()

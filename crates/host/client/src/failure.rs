@@ -65,6 +65,13 @@ impl Failure {
     }
 }
 
+/// The failure for a response that lacks the result of a requested item.
+pub(crate) fn no_result(what: impl fmt::Display) -> Failure {
+    Failure::Failed(format!(
+        "the broker returned no result for {what}; check whether the change was made"
+    ))
+}
+
 impl ApiError {
     /// The error code, if this release knows it.
     pub fn error_code(&self) -> Option<ErrorCode> {

@@ -36,6 +36,7 @@ pub mod text;
 pub mod text_file;
 pub mod time;
 pub mod transport;
+pub mod units;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -69,6 +69,17 @@ fn replace(
     out.into()
 }
 
+/// Joins items with commas, and only counts those beyond the first 50.
+pub fn list(items: impl IntoIterator<Item = impl std::fmt::Display>) -> String {
+    const LISTED_MAX: usize = 50;
+    let mut items = items.into_iter();
+    let named: Vec<_> = items.by_ref().take(LISTED_MAX).map(|item| item.to_string()).collect();
+    match items.count() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use ottla_testkit::Rng;

@@ -235,6 +235,8 @@
 {{- fail (printf "%s: with --dry-run, the Job would succeed without doing anything; remove it" $place) -}}
 {{- else if and (eq $command "topic alter") (regexMatch "^(-u|--unset)" $word) -}}
 {{- fail (printf "%s: %s deletes a setting; set the wanted value instead" $place $word) -}}
+{{- else if and (has $word (list "compact" "delete")) (contains "cleanup.policy=" $previous) -}}
+{{- fail (printf "%s: YAML has split the cleanup.policy at its comma, so %s would be a topic; put the setting in quotes" $place $word) -}}
 {{- else if and $setting._1 (include "ottla.check.isSecret" (dict "key" $setting._0 "value" $setting._1)) -}}
 {{- fail (printf "%s would put a secret into the manifests; set it with secretConfig" $place) -}}
 {{- end -}}

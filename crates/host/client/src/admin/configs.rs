@@ -16,7 +16,7 @@ use ottla_protocol::messages::{
 };
 
 use crate::Cluster;
-use crate::failure::{Failure, Outcome, check};
+use crate::failure::{Failure, Outcome, check, no_result};
 
 /// The maximum number of topics in one DescribeConfigs request.
 const TOPICS_PER_REQUEST: usize = 1000;
@@ -312,7 +312,7 @@ impl Cluster {
             Some(id) => self.call_broker(id, &request, i16::MAX).await?,
             None => self.call_controller(&request, i16::MAX).await?,
         };
-        let mut results = response.responses.iter();
-        results.try_for_each(|r| check(resource, r.error_code, r.error_message.as_deref()))
+        let result = response.responses.first().ok_or_else(|| no_result(resource))?;
+        check(resource, result.error_code, result.error_message.as_deref())
     }
 }

@@ -18,7 +18,7 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::{ByteString, ErrorCode};
 
-use crate::failure::{Outcome, check};
+use crate::failure::{Outcome, check, no_result};
 use crate::member::read_assignment;
 use crate::partition::{expand, topic_entries};
 use crate::{Cluster, Coordinator, TopicPartition};
@@ -323,9 +323,9 @@ impl Cluster {
             DeleteGroupsRequest { groups_names: vec![group.into()], ..Default::default() };
         let code = |r: &DeleteGroupsResponse| r.results.first().map_or(0, |g| g.error_code);
         let response = self.call_group(group, &request, code).await?;
-        let result = response.results.first();
-        let message = result.and_then(|result| result.error_message.as_deref());
-        check(format_args!("group {group}"), code(&response), message)
+        let what = format!("group {group}");
+        let result = response.results.first().ok_or_else(|| no_result(&what))?;
+        check(what, result.error_code, result.error_message.as_deref())
     }
 
     /// Deletes committed offsets. Returns each partition's error code for the caller to check.

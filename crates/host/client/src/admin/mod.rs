@@ -24,6 +24,7 @@ pub mod log_dirs;
 pub mod offsets;
 pub mod partitions;
 mod permissions;
+pub mod plan;
 pub mod quorum;
 pub mod quotas;
 pub mod reassignments;

@@ -1,5 +1,6 @@
 //! Topic creation and deletion.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use ottla_config::SCHEMA_TOPICS_IN_USE;
@@ -14,7 +15,7 @@ use ottla_security::Operation;
 use super::configs::{ConfigResource, ConfigType};
 use crate::Cluster;
 use crate::cluster::request_topics;
-use crate::failure::{Failure, Outcome, check};
+use crate::failure::{Failure, Outcome, check, no_result};
 
 /// The last version of DeleteTopics that takes a list of names.
 const DELETE_TOPICS_MAX: i16 = 5;
@@ -172,6 +173,11 @@ impl Cluster {
             let what = format_args!("topic {name}");
             (name.to_owned(), check(what, result.error_code, result.error_message.as_deref()))
         });
-        Ok(results.collect())
+        let mut results: Vec<_> = results.collect();
+        let returned: BTreeSet<String> = results.iter().map(|(name, _)| name.clone()).collect();
+        for name in topics.iter().filter(|name| !returned.contains(*name)) {
+            results.push((name.clone(), Err(no_result(format_args!("topic {name}")))));
+        }
+        Ok(results)
     }
 }

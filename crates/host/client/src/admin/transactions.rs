@@ -15,7 +15,7 @@ use ottla_protocol::messages::{
     InitProducerIdRequest, ListTransactionsRequest, WriteTxnMarkersRequest,
 };
 
-use crate::failure::{Failure, Outcome, check};
+use crate::failure::{Failure, Outcome, check, no_result};
 use crate::partition::index_entries;
 use crate::retry::retry_at_leader;
 use crate::{Cluster, Coordinator, TopicPartition};
@@ -211,10 +211,10 @@ impl Cluster {
             self.check_leader(leader, &led)?;
             let response = self.call_broker(leader, &request, i16::MAX).await?;
             let topics = response.markers.iter().flat_map(|marker| &marker.topics);
-            for part in topics.flat_map(|topic| &topic.partitions) {
-                let what = format_args!("failed to abort the transaction in {partition}");
-                check(what, part.error_code, None)?;
-            }
+            let result = topics.flat_map(|topic| &topic.partitions).next();
+            let result = result.ok_or_else(|| no_result(partition))?;
+            let what = format_args!("failed to abort the transaction in {partition}");
+            check(what, result.error_code, None)?;
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use ottla_security::Secret;
 use ottla_security::sasl::{Hash, Mechanism};
 
 use crate::Cluster;
-use crate::failure::{Outcome, check};
+use crate::failure::{Outcome, check, no_result};
 
 /// The minimum and default iteration count of a SCRAM credential, as in Kafka.
 pub const ITERATIONS: i32 = 4096;
@@ -97,7 +97,11 @@ impl Cluster {
             upsertions,
             ..Default::default()
         };
-        for result in self.call_controller(&request, i16::MAX).await?.results {
+        let results = self.call_controller(&request, i16::MAX).await?.results;
+        if results.is_empty() {
+            return Err(no_result(format_args!("user {user}")));
+        }
+        for result in results {
             check(format_args!("user {user}"), result.error_code, result.error_message.as_deref())?;
         }
         Ok(())

@@ -1,7 +1,7 @@
 // Access control: SCRAM users, ACLs and client quotas.
 
 import { ApiError, errorMessage, get, post, remove } from "./api.js";
-import { checkbox, choice, field, numberOf, openForm, rowButton, textOf } from "./dialog.js";
+import { checkbox, choice, field, openForm, rowButton, textOf } from "./dialog.js";
 import { fill, h, patch } from "./dom.js";
 import { bytes, exact, listing, notice, rate, sign } from "./show.js";
 
@@ -108,10 +108,10 @@ const entityText = (entity) =>
 /** The inputs of the quotas that apply to entities of these types. @param {string[]} types @param {Record<string, number>} values */
 const quotaFields = (types, values) => h("div", { class: "pair" }, Object.entries(QUOTAS)
   .filter(([name]) => (name === "connection_creation_rate") === types.includes("ip"))
-  .map(([name, [label]]) => field(label, { name, type: "number", min: 0, step: "any", value: values[name], placeholder: "unlimited" })));
+  .map(([name, [label]]) => field(label, { name, value: values[name], placeholder: "unlimited" })));
 
-/** The quotas in a form; null for an empty field. @param {FormData} form */
-const quotaValues = (form) => Object.keys(QUOTAS).filter((name) => form.has(name)).map((name) => [name, numberOf(form, name)]);
+/** The quotas in a form, as typed; null for an empty field. @param {FormData} form @returns {[string, string | null][]} */
+const quotaValues = (form) => Object.keys(QUOTAS).filter((name) => form.has(name)).map((name) => [name, textOf(form, name).trim() || null]);
 
 function addQuota() {
   const fields = h("div");
@@ -141,7 +141,12 @@ const editQuota = ({ entity, values }) => openForm({
   content: [h("p", { class: "soft" }, "Each broker applies the quotas separately. An empty field removes its quota."),
     quotaFields(Object.keys(entity), values)],
   action: "Save",
-  send: (form) => post("quotas", { entity, values: Object.fromEntries(quotaValues(form)) }),
+  send: (form) => {
+    // Somebody else may have changed the other quotas since the form opened.
+    const edited = quotaValues(form).filter(([name, text]) => (text ?? "") !== String(values[name] ?? ""));
+    if (edited.length === 0) throw new ApiError(0, "Change at least one quota.");
+    return post("quotas", { entity, values: Object.fromEntries(edited) });
+  },
 });
 
 /** @param {any} quota */

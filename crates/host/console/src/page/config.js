@@ -1,7 +1,7 @@
 // The configuration of a topic, of one broker, and the default of all brokers.
 
 import { get, part, post } from "./api.js";
-import { checkbox, choice, field, openForm, rowButton, textOf } from "./dialog.js";
+import { checkbox, choice, consentOf, field, openForm, rowButton, textOf } from "./dialog.js";
 import { add, fill, h, patch } from "./dom.js";
 import { bytes, count, link, notice, table } from "./show.js";
 import { UrlForm } from "./url.js";
@@ -69,17 +69,16 @@ function edit(path, setting) {
       input, h("datalist", { id: "setting-options" }, options.map((option) => h("option", { value: option }))),
       DELETES_RECORDS.test(name) && notice("Records that the new value no longer retains are deleted permanently.")],
     action: "Save",
-    send: (form) => post(path, { set: { [name]: textOf(form, "value") } }),
+    send: (form) => post(path, { set: { [name]: textOf(form, "value") }, ...consentOf(form) }),
   });
 }
 
 /** @param {string} path @param {any} setting */
 const reset = (path, { name }) => openForm({
   title: `Reset ${name}`,
-  content: [h("p", null, "This removes the override. The setting then takes its inherited or built-in default."),
-    DELETES_RECORDS.test(name) && notice("Records that the default does not retain are deleted permanently.")],
+  content: [h("p", null, "This removes the override. The setting then takes its inherited or built-in default.")],
   action: "Reset to default",
-  send: () => post(path, { reset: [name] }),
+  send: (form) => post(path, { reset: [name], ...consentOf(form) }),
 });
 
 /** Sets a key that is not listed, such as one with a listener's prefix. @param {string} path */
@@ -88,7 +87,7 @@ const addSetting = (path) => openForm({
   content: [field("Name", { name: "name", required: true, placeholder: "listener.name.clients.max.connections" }),
     field("Value", { name: "value", type: "password", autocomplete: "new-password" }, "Masked, because the value may be a secret.")],
   action: "Save",
-  send: (form) => post(path, { set: { [textOf(form, "name").trim()]: textOf(form, "value") } }),
+  send: (form) => post(path, { set: { [textOf(form, "name").trim()]: textOf(form, "value") }, ...consentOf(form) }),
 });
 
 /** @param {string} path @returns {import("./show.js").Column[]} */

@@ -9,6 +9,8 @@ import { notice } from "./show.js";
 /** How long the message about a change stays, in milliseconds: at least, and for each character. */
 const REPORT_MS = 8000;
 const CHARACTER_MS = 100;
+/** The HTTP status of a change that would lose something. */
+const CONSENT_REQUIRED = 428;
 let reportTimer = 0;
 let isReadOnly = false;
 
@@ -69,8 +71,8 @@ export function openForm({ title, content, action, send, isDestructive, typeToCo
     event.preventDefault();
     if (isSending) return;
     isSending = true;
-    fill(status, h("p", { class: "soft" }, "Waiting for the cluster…"));
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
+    fill(status, h("p", { class: "soft" }, "Waiting for the cluster…"));
     try {
       const { message } = await send(form);
       dialog.close();
@@ -79,7 +81,8 @@ export function openForm({ title, content, action, send, isDestructive, typeToCo
       else if (location.hash === `#/${next(form)}`) dispatchEvent(new Event("hashchange"));
       else location.hash = `#/${next(form)}`;
     } catch (error) {
-      fill(status, notice(errorMessage(error), true));
+      const needsConsent = error instanceof ApiError && error.status === CONSENT_REQUIRED;
+      fill(status, notice(errorMessage(error), true), needsConsent && checkbox("Accept this loss (allow_loss)", { name: "allow_loss" }));
       // The user may have closed the form while it waited.
       if (!dialog.open) report(errorMessage(error));
     }
@@ -103,6 +106,9 @@ export const parsePairs = (text, separator) => text.split("\n").filter((line) =>
 
 /** A text field of a form. @param {FormData} form @param {string} name */
 export const textOf = (form, name) => String(form.get(name) ?? "");
+
+/** Whether the user has accepted the losses that the node has described. @param {FormData} form */
+export const consentOf = (form) => ({ allow_loss: form.has("allow_loss") });
 
 /** A numeric field of a form; null if it is empty. @param {FormData} form @param {string} name */
 export const numberOf = (form, name) => (textOf(form, name) === "" ? null : Number(form.get(name)));

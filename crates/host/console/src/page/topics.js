@@ -2,7 +2,7 @@
 
 import { get, part, post, remove } from "./api.js";
 import { readable } from "./config.js";
-import { field, numberOf, openForm, parsePairs, textOf } from "./dialog.js";
+import { consentOf, field, numberOf, openForm, parsePairs, textOf } from "./dialog.js";
 import { h, patch } from "./dom.js";
 import { produceForm } from "./produce.js";
 import { bytes, count, figures, lag, link, listing, missingGroups, notice, rate, sign, span, table } from "./show.js";
@@ -63,7 +63,7 @@ const addPartitions = ({ name, partitions }) => openForm({
     value: partitions + 1 }, `The current count is ${count(partitions)}.`),
   notice("Partitions cannot be removed. Keys will map to other partitions, so new records lose their order relative to existing ones.")],
   action: "Add partitions",
-  send: (form) => post(`topics/${part(name)}/partitions`, { count: numberOf(form, "count") }),
+  send: (form) => post(`topics/${part(name)}/partitions`, { count: numberOf(form, "count"), ...consentOf(form) }),
 });
 
 /** @param {any} topic */
@@ -83,7 +83,7 @@ const deleteTopic = ({ name }) => openForm({
   action: "Delete topic",
   isDestructive: true,
   typeToConfirm: name,
-  send: (form) => remove(`topics/${part(name)}`, { confirm: textOf(form, "confirm") }),
+  send: (form) => remove(`topics/${part(name)}`, { confirm: textOf(form, "confirm"), ...consentOf(form) }),
   next: () => "topics",
 });
 

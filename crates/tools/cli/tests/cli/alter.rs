@@ -16,7 +16,7 @@ fn a_rejected_change_or_a_dry_run_changes_nothing() {
     let before = state(&topic);
     assert_eq!(before, json!([3, {"retention.ms": "604800000", "retention.bytes": "10000000000"}]));
     for changes in [
-        "-p 2 -c retention.ms=1",
+        "-p 2 -c retention.ms=1s",
         "-p 4 -c cleanup.policy=other",
         "-p 4 -c retention.ms=1x",
         "-p 4 --unset retention.sm",
@@ -45,18 +45,17 @@ fn a_quota_takes_a_unit() {
 }
 
 #[test]
-fn each_command_prints_a_converted_value_and_warns_of_a_lone_m() {
+fn each_command_prints_a_converted_value_and_rejects_an_ambiguous_retention() {
     let topic = fresh("minutes");
     for command in ["topic create TOPIC -c", "topic alter TOPIC -c", "config set topic TOPIC"] {
-        for (value, warns) in [("6m", true), ("6min", false)] {
-            let line = format!(
-                "{} retention.ms={value}",
-                command.replace("TOPIC", &format!("{topic}-{value}"))
-            );
+        for (value, code, part) in [
+            ("6m", 2, "not 6 month(s)"),
+            ("7", 2, "write 7d"),
+            ("6min", 0, "is 360000 (6 minutes)"),
+        ] {
+            let line = format!("{} retention.ms={value}", command.replace("TOPIC", &topic));
             let done = run(&line.split(' ').collect::<Vec<_>>(), b"");
-            assert_eq!(done.code, 0, "{line}: {}", done.err);
-            assert!(done.err.contains("is 360000 (6 minutes)"), "{line}: {}", done.err);
-            assert_eq!(done.err.contains("not 6 month(s)"), warns, "{line}: {}", done.err);
+            assert!(done.code == code && done.err.contains(part), "{line}: {}", done.err);
         }
     }
 }

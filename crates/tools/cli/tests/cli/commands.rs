@@ -502,8 +502,8 @@ fn a_blank_password_is_rejected() {
 #[test]
 fn the_spellings_of_confluents_cli_work() {
     let topic = fresh("spelled");
-    ok(&format!("topic create {topic} --config cleanup.policy=compact,delete,retention.ms=1"));
-    ok(&format!("topic update {topic} --config num.partitions=3,retention.ms=2"));
+    ok(&format!("topic create {topic} --config cleanup.policy=compact,delete,retention.ms=1ms"));
+    ok(&format!("topic update {topic} --config num.partitions=3,retention.ms=2ms"));
     let want = json!({"cleanup.policy": "compact,delete", "retention.ms": "2"});
     assert_eq!(json(&format!("topic describe {topic}"))[0]["settings"], want);
     assert_eq!(json(&format!("topic list {topic}"))[0]["partitions"], 3);

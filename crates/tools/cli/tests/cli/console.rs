@@ -4,6 +4,7 @@ mod administration;
 mod cluster;
 #[cfg(target_os = "linux")]
 mod limits;
+mod losses;
 mod offboarding;
 mod protection;
 mod validation;

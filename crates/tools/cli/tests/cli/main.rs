@@ -28,3 +28,4 @@ mod startup;
 mod status;
 mod topic_limits;
 mod transactions;
+mod verdicts;

@@ -6,9 +6,11 @@ use serde_json::json;
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource, ConfigType};
 use crate::client::admin::dead_letter_topic::DEAD_LETTER_TOPIC;
+use crate::client::admin::plan::Change;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::shared::common::{Common, with_cluster};
+use crate::shared::consent::{Consent, check_min_isr};
 use crate::shared::messages::warn;
 use crate::shared::settings::{self, Listing, check_known, row};
 
@@ -85,6 +87,8 @@ enum Command {
         /// Reset min.insync.replicas even if partitions have fewer replicas in sync than the default
         #[arg(long)]
         allow_below_min_isr: bool,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -146,15 +150,16 @@ async fn execute(command: Command, cluster: &mut Cluster, out: &mut Out) -> Outc
             let changes: Vec<_> =
                 settings.into_iter().map(|(key, value)| AlterConfigOp::Set(key, value)).collect();
             if !allow_below_min_isr {
-                crate::shared::min_isr::check(cluster, &kind.resource(&name), &changes).await?;
+                check_min_isr(cluster, &kind.resource(&name), &changes).await?;
             }
             change(kind, &name, &changes, cluster, out).await
         }
-        Command::Unset { kind, name, keys, allow_below_min_isr } => {
+        Command::Unset { kind, name, keys, allow_below_min_isr, consent } => {
             check_known(&kind.resource(&name), &keys, cluster).await?;
             let changes: Vec<_> = keys.into_iter().map(AlterConfigOp::Delete).collect();
+            consent.check(cluster, &[Change::Configure(&kind.resource(&name), &changes)]).await?;
             if !allow_below_min_isr {
-                crate::shared::min_isr::check(cluster, &kind.resource(&name), &changes).await?;
+                check_min_isr(cluster, &kind.resource(&name), &changes).await?;
             }
             change(kind, &name, &changes, cluster, out).await
         }

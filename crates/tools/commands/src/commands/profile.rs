@@ -125,6 +125,11 @@ fn execute(command: Command, profiles: &Profiles, out: &mut Out) -> Outcome {
             (name.clone(), update(profiles, &name, settings, &unset), "updated")
         }
         Command::Use { name } => {
+            if let Some(variable) = crate::shared::servers::overriding_variable(&name) {
+                return Err(failed(format_args!(
+                    "{variable} is set, and would override profile {name}; run `unset {variable}` first"
+                )));
+            }
             (name.clone(), profiles.set_default(Some(&name)), "is now the default")
         }
         Command::Delete { name } => (name.clone(), profiles.delete(&name), "deleted"),

@@ -42,17 +42,24 @@ pub(crate) struct Out {
 
 /// Writes to the descriptor, because [`Stdout`] reports success if that is not open for writing.
 #[derive(Debug)]
-struct RawStdout(Stdout);
+struct RawStdout {
+    stdout: Stdout,
+    /// Whether bytes for a closed pipe are dropped.
+    outlives_reader: bool,
+}
 
 impl Write for RawStdout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         // Keep the order with text from `print!`.
-        self.0.flush()?;
-        Ok(rustix::io::write(&self.0, bytes)?)
+        self.stdout.flush()?;
+        match rustix::io::write(&self.stdout, bytes) {
+            Err(rustix::io::Errno::PIPE) if self.outlives_reader => Ok(bytes.len()),
+            written => Ok(written?),
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
+        self.stdout.flush()
     }
 }
 
@@ -62,7 +69,7 @@ impl Out {
         let live = stdout.is_terminal();
         Self {
             format,
-            to: BufWriter::with_capacity(64 << 10, RawStdout(stdout)),
+            to: BufWriter::with_capacity(64 << 10, RawStdout { stdout, outlives_reader: false }),
             live,
             is_verbatim: false,
         }
@@ -122,6 +129,11 @@ impl Out {
     fn escaped(&mut self, text: &str) -> Outcome {
         let text = if self.is_verbatim { text.into() } else { escape_lines(text) };
         self.raw(text.as_bytes())
+    }
+
+    /// Lets a check go on after its reader has closed the pipe, so that the exit code is its verdict.
+    pub(crate) fn outlive_reader(&mut self) {
+        self.to.get_mut().outlives_reader = true;
     }
 
     /// Prints bytes without escaping.

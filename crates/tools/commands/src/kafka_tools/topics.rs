@@ -145,7 +145,13 @@ async fn chosen(options: &Options, cluster: &mut Cluster) -> Outcome<Vec<Metadat
 
 /// The topics that the pattern of `--topic` matches, or all.
 async fn matching(options: &Options, cluster: &mut Cluster) -> Outcome<Vec<MetadataResponseTopic>> {
-    let wanted = options.value("topic").map(Pattern::topics).transpose()?;
+    let changes = options.has("delete") || options.has("alter");
+    // Kafka's tool takes the dot of a name for a wildcard, and so also changes topics with similar names.
+    let pattern = options.value("topic").map(|text| {
+        let is_name = changes && crate::client::admin::validate::topic(text).is_ok();
+        if is_name { text.replace('.', r"\.") } else { text.to_owned() }
+    });
+    let wanted = pattern.as_deref().map(Pattern::topics).transpose()?;
     let internal = !options.has("exclude-internal");
     let mut found = Vec::new();
     for topic in cluster.all_topics().await? {

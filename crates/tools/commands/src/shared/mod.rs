@@ -5,12 +5,12 @@
 pub(crate) mod admin_listener;
 pub(crate) mod backup;
 pub(crate) mod common;
+pub(crate) mod consent;
 pub(crate) mod cordon;
 pub(crate) mod dry_run;
 pub(crate) mod findings;
 pub(crate) mod health;
 pub(crate) mod messages;
-pub(crate) mod min_isr;
 pub(crate) mod node_config;
 pub(crate) mod optional;
 pub(crate) mod problems;

@@ -11,6 +11,7 @@ use clap::builder::TypedValueParser;
 use clap::parser::ValueSource;
 
 use super::admin_listener::AdminTarget;
+use crate::client::text::shell_word;
 use crate::client::{Access, Target};
 use crate::failure::{Failure, Outcome, print_error};
 use crate::profiles::{Profiles, bootstrap_servers};
@@ -101,6 +102,11 @@ impl ClientArgs {
     }
 
     fn select_with(&self, address: Option<&Given>) -> Outcome<Selection> {
+        if self.client_config.as_ref().is_some_and(|file| file.is_flag && file.value.is_empty()) {
+            return Err(Failure::Usage(
+                "--client-config is empty, so it selects no cluster; name a file, or omit the option".to_owned(),
+            ));
+        }
         let file = self.client_config.as_ref().filter(|file| !file.value.is_empty());
         let name = self.profile_name(address, file)?;
         Ok(Selection {
@@ -151,6 +157,19 @@ impl ClientArgs {
     }
 }
 
+/// Returns a variable that selects another cluster than the profile `name` while that is the default.
+pub(crate) fn overriding_variable(name: &str) -> Option<&'static str> {
+    let overrides = |variable: &&str| {
+        let value = std::env::var_os(variable).unwrap_or_default();
+        let value = value.to_string_lossy();
+        if *variable == "OTTLA_PROFILE" {
+            return names_connection(&value) && value != name;
+        }
+        !value.is_empty()
+    };
+    ["OTTLA_BROKERS", "OTTLA_CLIENT_CONFIG", "OTTLA_PROFILE"].into_iter().find(overrides)
+}
+
 fn is_flag(option: Option<&Given>) -> bool {
     option.is_some_and(|given| given.is_flag)
 }
@@ -191,6 +210,18 @@ impl Selection {
             (None, Some(file)) => child.arg("-C").arg(file),
             _ => child,
         };
+    }
+
+    /// Returns a command for the user to paste, which selects this cluster whatever the default profile is by then.
+    pub(crate) fn command(&self, words: &str) -> String {
+        let mut options = Vec::from_iter(self.address.iter().map(|it| ("-b", it.clone())));
+        match (&self.profile, &self.file) {
+            (Some(name), _) => options.push(("--profile", name.clone())),
+            (None, Some(file)) => options.push(("-C", file.display().to_string())),
+            (None, None) => {}
+        }
+        let options = options.iter().map(|(name, value)| format!(" {name} {}", shell_word(value)));
+        format!("ottla{} {words}", options.collect::<String>())
     }
 
     pub(crate) fn target(&self, timeout: Duration) -> Outcome<Target> {

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use ottla_client::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
+use ottla_client::admin::plan;
+use ottla_client::units::plain_value;
 use ottla_config::{KeyDef, Kind, Support, THROTTLES, Type, UpdateMode};
 use ottla_metadata::Image;
 use ottla_protocol::ids::BrokerId;
 use ottla_security::{Operation, Resource};
 use serde::Deserialize;
 
-use super::{Context, Handled, check_length, check_required, rejection, topics};
+use super::{Context, Handled, check_consent, check_length, check_required, rejection, topics};
 use crate::admin_api::{Changed, Config, ConfigSetting};
 use crate::audit::Change;
 use crate::error::ApiError;
@@ -34,6 +36,7 @@ struct Alteration {
     set: BTreeMap<String, String>,
     /// The overrides to remove.
     reset: Vec<String>,
+    allow_loss: bool,
 }
 
 impl<'a> Scope<'a> {
@@ -136,6 +139,9 @@ pub(super) async fn alter(ctx: Context<'_>, scope: Scope<'_>) -> Handled<Changed
                 return Err(ApiError::bad_request(problem));
             }
         }
+        let mut losses = kafka.losses(plan::Change::Configure(&resource, &ops)).await;
+        losses.extend(plan::stopped_writes(&mut kafka, &resource, &ops).await?);
+        check_consent(&losses, body.allow_loss)?;
         // Brokers accept no forwarded change from another console, and the broker may be down.
         if let Scope::Broker(id) = scope
             && id != ctx.console.cluster.broker.node_id().0
@@ -145,8 +151,10 @@ pub(super) async fn alter(ctx: Context<'_>, scope: Scope<'_>) -> Handled<Changed
         kafka.incremental_alter_configs(&resource, &ops).await.map_err(rejection)?;
         ctx.await_metadata(|image| {
             let stored = |key: &String| scope.overrides(image)?.get(key);
-            body.set.iter().all(|(key, value)| stored(key) == Some(value))
-                && body.reset.iter().all(|key| stored(key).is_none())
+            ops.iter().all(|op| match op {
+                AlterConfigOp::Set(key, value) => stored(key) == Some(value),
+                AlterConfigOp::Delete(key) => stored(key).is_none(),
+            })
         })
         .await;
         Ok(format!("Updated the configuration of {resource}."))
@@ -163,13 +171,17 @@ pub(super) fn is_public(kind: Kind, key: &str) -> bool {
         || kind.find(key).is_some_and(|row| kind == Kind::Topic || is_plain(row))
 }
 
-/// Fails if there are too many settings, or one does not fit a Kafka request.
-pub(super) fn check_settings(settings: &BTreeMap<String, String>) -> Handled<()> {
+/// Converts the units of settings. Fails if there are too many, or one does not fit a Kafka request.
+pub(super) fn plain_settings(
+    settings: &BTreeMap<String, String>,
+) -> Handled<Vec<(String, String)>> {
     check_count(settings.len())?;
-    settings.iter().try_for_each(|(key, value)| {
+    let convert = |(key, value): (&String, &String)| {
         check_required("the name of a setting", key)?;
-        check_length(key, value)
-    })
+        check_length(key, value)?;
+        Ok((key.clone(), plain_value(key, value).map_err(ApiError::bad_request)?.value))
+    };
+    settings.iter().map(convert).collect()
 }
 
 fn check_count(count: usize) -> Handled<()> {
@@ -194,9 +206,9 @@ fn operations(body: &Alteration) -> Handled<Vec<AlterConfigOp>> {
         return Err(ApiError::bad_request("nothing to change: \"set\" and \"reset\" are empty"));
     }
     check_count(body.set.len() + body.reset.len())?;
-    check_settings(&body.set)?;
     body.reset.iter().try_for_each(|key| check_required("the name of a setting", key))?;
-    let set = body.set.iter().map(|(key, value)| AlterConfigOp::Set(key.clone(), value.clone()));
+    let set =
+        plain_settings(&body.set)?.into_iter().map(|(key, value)| AlterConfigOp::Set(key, value));
     Ok(set.chain(body.reset.iter().cloned().map(AlterConfigOp::Delete)).collect())
 }
 
@@ -319,7 +331,7 @@ mod tests {
             (Kind::Broker, "ottla.schema.registry.url", "ottla.schema.registry.url=[hidden]"),
         ] {
             let set = BTreeMap::from([(key.to_owned(), "v".to_owned())]);
-            assert_eq!(summary(kind, &Alteration { set, reset: Vec::new() }), want);
+            assert_eq!(summary(kind, &Alteration { set, ..Default::default() }), want);
         }
     }
 }

@@ -113,6 +113,16 @@ impl Context<'_> {
     }
 }
 
+/// Fails if a change has losses, unless the request accepts them. The page recognizes the status, and asks the user.
+fn check_consent(losses: &[String], allow_loss: bool) -> Handled<()> {
+    if allow_loss || losses.is_empty() {
+        return Ok(());
+    }
+    let losses = losses.join("; ");
+    let message = format!("nothing was changed: {losses}; to accept that, set allow_loss");
+    Err(ApiError::new(StatusCode::PRECONDITION_REQUIRED, message))
+}
+
 /// Fails unless the `confirm` field repeats `name`.
 fn check_confirmed(confirm: Option<&str>, name: &str) -> Handled<()> {
     if confirm == Some(name) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_client::admin::quotas::Component;
 use ottla_client::admin::validate;
+use ottla_client::units::plain_value;
 use ottla_metadata::QuotaEntity;
 use ottla_security::{Operation, Resource};
 use serde::Deserialize;
@@ -23,7 +24,28 @@ struct Alteration {
     /// The name for each entity type; `null` for the default entity.
     entity: BTreeMap<String, Option<String>>,
     /// The quotas to set; `null` removes one. Others stay as they are.
-    values: BTreeMap<String, Option<f64>>,
+    values: BTreeMap<String, Option<Amount>>,
+}
+
+/// A quota's value.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Amount {
+    Number(f64),
+    /// What the user has typed, such as `10MiB`.
+    Text(String),
+}
+
+impl Amount {
+    fn number(&self, key: &str) -> Handled<f64> {
+        let text = match self {
+            Self::Number(number) => return Ok(*number),
+            Self::Text(text) => text,
+        };
+        let plain = plain_value(key, text).map_err(ApiError::bad_request)?.value;
+        let number = plain.trim().parse::<f64>().ok().filter(|number| number.is_finite());
+        number.ok_or_else(|| ApiError::bad_request(format!("{key}: {text:?} is not a number")))
+    }
 }
 
 pub(super) async fn list(ctx: Context<'_>) -> Handled<Page<QuotaRow>> {
@@ -40,7 +62,8 @@ pub(super) async fn alter(ctx: Context<'_>) -> Handled<Changed> {
     let (body, parsed) = ctx.body::<Alteration>();
     let entity = label(&body.entity);
     let summary = body.values.iter().map(|(key, value)| match value {
-        Some(value) => format!("{key}={value}"),
+        Some(Amount::Number(number)) => format!("{key}={number}"),
+        Some(Amount::Text(text)) => format!("{key}={text:?}"),
         None => format!("remove {key}"),
     });
     let change = Change {
@@ -60,7 +83,10 @@ pub(super) async fn alter(ctx: Context<'_>) -> Handled<Changed> {
         if body.values.values().any(Option::is_some) {
             validate::quota_entity(&components).map_err(ApiError::bad_request)?;
         }
-        let changes: Vec<_> = body.values.clone().into_iter().collect();
+        let mut changes = Vec::new();
+        for (key, amount) in &body.values {
+            changes.push((key.clone(), amount.as_ref().map(|it| it.number(key)).transpose()?));
+        }
         ctx.kafka().await?.alter_client_quotas(&components, &changes).await.map_err(rejection)?;
         let key = QuotaEntity(body.entity.clone());
         ctx.await_metadata(|image| {

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use ottla_client::admin::topics::NewTopic;
-use ottla_client::admin::validate;
+use ottla_client::admin::{plan, validate};
 use ottla_client::failure::{Failure, check};
 use ottla_config::Kind;
 use ottla_metadata::names::METADATA_TOPIC;
 use ottla_security::{Operation, Resource};
 use serde::Deserialize;
 
-use super::{Confirmation, Context, Handled, check_confirmed, configs, rejection};
+use super::{Context, Handled, check_confirmed, check_consent, configs, rejection};
 use crate::admin_api::Changed;
 use crate::audit::Change;
 use crate::error::ApiError;
@@ -31,6 +31,15 @@ struct Creation {
 struct Growth {
     /// The new total.
     count: i32,
+    allow_loss: bool,
+}
+
+/// The body of `DELETE topics/{topic}`.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Deletion {
+    confirm: Option<String>,
+    allow_loss: bool,
 }
 
 /// Whether the brokers own the topic, so that the console must not change it.
@@ -63,8 +72,7 @@ pub(super) async fn create(ctx: Context<'_>) -> Handled<Changed> {
         check_changeable(name)?;
         check_positive("partitions", body.partitions)?;
         check_positive("replication_factor", body.replication_factor.map(i32::from))?;
-        configs::check_settings(&body.configs)?;
-        let configs: Vec<_> = body.configs.clone().into_iter().collect();
+        let configs = configs::plain_settings(&body.configs)?;
         let (partitions, replicas) = (body.partitions, body.replication_factor);
         let topic =
             NewTopic { name, partitions, replicas, configs: &configs, ..Default::default() };
@@ -78,7 +86,7 @@ pub(super) async fn create(ctx: Context<'_>) -> Handled<Changed> {
 }
 
 pub(super) async fn delete(ctx: Context<'_>, name: &str) -> Handled<Changed> {
-    let (body, parsed) = ctx.body::<Confirmation>();
+    let (body, parsed) = ctx.body::<Deletion>();
     let change = Change {
         api: "DeleteTopics",
         resource: ("TOPIC", name),
@@ -90,7 +98,9 @@ pub(super) async fn delete(ctx: Context<'_>, name: &str) -> Handled<Changed> {
         parsed?;
         check_changeable(name)?;
         check_confirmed(body.confirm.as_deref(), name)?;
-        let mut results = ctx.kafka().await?.delete_topics(&[name.to_owned()]).await?;
+        let (mut kafka, names) = (ctx.kafka().await?, [name.to_owned()]);
+        check_consent(&kafka.losses(plan::Change::DeleteTopics(&names)).await, body.allow_loss)?;
+        let mut results = kafka.delete_topics(&names).await?;
         let missing = || Failure::Failed(format!("the controller returned no result for {name}"));
         let (_, result) = results.pop().ok_or_else(missing)?;
         result.map_err(rejection)?;
@@ -101,7 +111,7 @@ pub(super) async fn delete(ctx: Context<'_>, name: &str) -> Handled<Changed> {
 }
 
 pub(super) async fn grow(ctx: Context<'_>, name: &str) -> Handled<Changed> {
-    let (Growth { count }, parsed) = ctx.body();
+    let (Growth { count, allow_loss }, parsed) = ctx.body();
     let change = Change {
         api: "CreatePartitions",
         resource: ("TOPIC", name),
@@ -113,7 +123,10 @@ pub(super) async fn grow(ctx: Context<'_>, name: &str) -> Handled<Changed> {
         parsed?;
         check_changeable(name)?;
         check_positive("count", Some(count))?;
-        ctx.kafka().await?.create_partitions(name, count, None).await.map_err(rejection)?;
+        let mut kafka = ctx.kafka().await?;
+        kafka.validate_partitions(name, count).await.map_err(rejection)?;
+        check_consent(&kafka.losses(plan::Change::AddPartitions(name)).await, allow_loss)?;
+        kafka.create_partitions(name, count, None).await.map_err(rejection)?;
         let wanted = usize::try_from(count).unwrap_or(0);
         ctx.await_metadata(|image| image.topic(name).is_none_or(|t| t.partition_count() >= wanted))
             .await;

@@ -59,7 +59,7 @@ impl Session<'_> {
 }
 
 /// Starts a node with the super user `root`, the user `alice` without ACLs, and the group `readers`.
-fn secured(name: &str, settings: &[&str]) -> Node {
+pub(super) fn secured(name: &str, settings: &[&str]) -> Node {
     let node = Node::start(name, &[&SASL[..], &[AUTHORIZER], settings].concat());
     node.set_password("alice", "pw");
     node.set_password("root", "pw");
@@ -67,15 +67,15 @@ fn secured(name: &str, settings: &[&str]) -> Node {
     node
 }
 
-fn log_in<'a>(node: &'a Node, user: &str) -> Session<'a> {
+pub(super) fn log_in<'a>(node: &'a Node, user: &str) -> Session<'a> {
     Session { node, headers: node.log_in(&json!({"user": user, "password": "pw"})) }
 }
 
-fn acl(principal: &str, operation: &str, kind: &str, name: &str) -> Value {
+pub(super) fn acl(principal: &str, operation: &str, kind: &str, name: &str) -> Value {
     json!({"principal": principal, "operations": [operation], "resource_type": kind, "resource_name": name})
 }
 
-fn with(mut body: Value, field: &str, value: impl Into<Value>) -> Value {
+pub(super) fn with(mut body: Value, field: &str, value: impl Into<Value>) -> Value {
     body[field] = value.into();
     body
 }
@@ -235,13 +235,18 @@ fn config_rejections() -> Vec<Rejection> {
         ("POST topics/orders/config", json!({}), 400, "nothing to change"),
         (
             "POST topics/orders/config",
-            json!({"set": {"retention.ms": "1", "segment.ms": "x"}}),
+            json!({"set": {"retention.ms": "1s", "segment.ms": "x"}}),
             400,
             "segment.ms",
         ),
         ("POST topics/orders/config", json!({"set": {"retention.ms": long}}), 400, "the limit is"),
         ("POST brokers/default/config", json!({"set": {"node.id": "2"}}), 400, "node.id"),
-        ("POST brokers/9/config", json!({"set": {"log.retention.ms": "1"}}), 400, "not registered"),
+        (
+            "POST brokers/9/config",
+            json!({"set": {"log.retention.ms": "1s"}}),
+            400,
+            "not registered",
+        ),
         ("GET brokers/9/config", Value::Null, 404, "broker 9"),
         ("GET brokers/x/config", Value::Null, 400, "invalid broker"),
     ]

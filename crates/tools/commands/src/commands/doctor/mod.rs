@@ -59,6 +59,7 @@ pub(crate) struct DoctorArgs {
 
 pub(crate) fn run(args: &DoctorArgs) -> Outcome {
     let mut out = Out::new(args.common.output);
+    out.outlive_reader();
     let mut findings = Vec::new();
     let config = args.config.load()?;
     let options = args.config.options();

@@ -59,6 +59,7 @@ struct Report {
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     if !args.watch {
+        out.outlive_reader();
         let Report { groups, mut failures } = fetch_lag(args, cluster).await?;
         if !groups.is_empty() || failures.is_empty() {
             out.report_each(&groups, text)?;

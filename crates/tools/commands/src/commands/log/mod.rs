@@ -88,6 +88,7 @@ fn dump(args: &DumpArgs, out: &mut Out) -> Outcome {
         let is_intact = dump_file(path, args, &mut progress, out)?;
         if !is_intact {
             corrupt += 1;
+            out.outlive_reader();
         }
     }
     progress.finish();

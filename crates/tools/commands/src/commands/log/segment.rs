@@ -58,6 +58,7 @@ pub(super) fn dump(
 }
 
 fn report_corrupt(location: &Location<'_>, why: &str, out: &mut Out) -> Outcome<bool> {
+    out.outlive_reader();
     out.flush()?;
     print_error(format_args!(
         "ottla: {}: at position {}: {why}",
@@ -67,7 +68,7 @@ fn report_corrupt(location: &Location<'_>, why: &str, out: &mut Out) -> Outcome<
     Ok(false)
 }
 
-/// Prints an entry, unless it is a batch that precedes `--from`.
+/// Prints an entry, unless it precedes `--from`.
 fn show(
     location: &Location<'_>,
     entry: Bytes,
@@ -77,7 +78,12 @@ fn show(
 ) -> Outcome<Shown> {
     let Ok(batch) = BatchView::parse(&entry) else {
         return match LegacyMessage::parse(&entry) {
-            Ok(message) => legacy(location, &message, out).map(|()| Shown::Printed),
+            Ok(message) if message.offset.0 < args.from => Ok(Shown::Skipped),
+            Ok(message) => {
+                legacy(location, &message, out)?;
+                let crc = message.verify_crc();
+                Ok(crc.map_or_else(|error| Shown::Corrupt(error.to_string()), |()| Shown::Printed))
+            }
             Err(error) => Ok(Shown::Corrupt(error.to_string())),
         };
     };

@@ -5,16 +5,17 @@ use serde_json::json;
 use super::properties::agreed;
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
+use crate::client::admin::plan::Change;
 use crate::client_properties::invalid_value;
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::input::key_value;
 use crate::io::output::Out;
-use crate::shared::min_isr;
+use crate::shared::consent::{Consent, check_min_isr};
 use crate::shared::settings::check_known;
 
 pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic alter orders -p 24
-  ottla topic alter orders -c retention.ms=7d --unset cleanup.policy --dry-run
+  ottla topic alter orders -c retention.ms=7d --unset compression.type --dry-run
 
 The command validates all changes before it applies one, and can be repeated.";
 
@@ -36,6 +37,8 @@ pub(crate) struct Args {
     /// Raise min.insync.replicas even if partitions have fewer replicas in sync
     #[arg(long)]
     allow_below_min_isr: bool,
+    #[command(flatten)]
+    consent: Consent,
     /// Validate the changes without applying them
     #[arg(long)]
     dry_run: bool,
@@ -61,8 +64,13 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let resource = ConfigResource::topic(&args.topic);
     check_known(&resource, &args.unset, cluster).await?;
     if !args.allow_below_min_isr {
-        min_isr::check(cluster, &resource, &changes).await?;
+        check_min_isr(cluster, &resource, &changes).await?;
     }
+    let mut planned = vec![Change::Configure(&resource, &changes)];
+    if growth.is_some_and(|count| usize::try_from(count).is_ok_and(|count| count > current)) {
+        planned.push(Change::AddPartitions(&args.topic));
+    }
+    args.consent.check(cluster, &planned).await?;
     if !changes.is_empty() && (args.dry_run || growth.is_some()) {
         cluster.validate_config_changes(&resource, &changes).await?;
     }

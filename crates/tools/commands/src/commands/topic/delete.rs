@@ -8,10 +8,12 @@ use ottla_security::Operation;
 use serde_json::json;
 
 use crate::client::admin::extents::Extent;
+use crate::client::admin::plan::Change;
 use crate::client::{Cluster, topic_names, topic_not_found};
 use crate::failure::{Failure, Outcome, check, failed};
 use crate::io::output::Out;
 use crate::pattern::Pattern;
+use crate::shared::consent::Consent;
 use crate::shared::messages::warn;
 use crate::shared::problems::{all_checked, first_failure};
 use crate::shared::{dry_run, optional};
@@ -21,9 +23,6 @@ pub(super) const EXAMPLES: &str = "Examples:
   ottla topic delete orders --dry-run             # show what would be deleted
   ottla topic delete --matching 'tmp-.*'          # also a dry run
   ottla topic delete --matching 'tmp-.*' --execute";
-
-/// The default topic of the built-in schema registry, and of Confluent's.
-const SCHEMAS_TOPIC: &str = "_schemas";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -43,6 +42,8 @@ pub(crate) struct Args {
     /// Succeed if a topic does not exist
     #[arg(long)]
     if_exists: bool,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -55,10 +56,8 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     topics.retain(|topic| seen.insert(topic.clone()));
     for topic in &topics {
         super::tiering::protect_metadata(cluster, topic, "delete").await?;
-        if let Some(contents) = cluster_state_in(topic) {
-            warn(&format!("warning: deleting {topic} deletes {contents}"));
-        }
     }
+    args.consent.check(cluster, &[Change::DeleteTopics(&topics)]).await?;
     if args.dry_run || (args.matching.is_some() && !args.execute) {
         return preview(args, &topics, cluster, out).await;
     }
@@ -120,17 +119,6 @@ async fn matching(pattern: &Pattern, cluster: &mut Cluster) -> Outcome<Vec<Strin
         Err(Failure::NotFound(format!("no topic matches {pattern}, except protected ones")))
     } else {
         Ok(topics)
-    }
-}
-
-fn cluster_state_in(topic: &str) -> Option<&'static str> {
-    match topic {
-        SCHEMAS_TOPIC => Some("all schemas, which consumers need to decode existing records"),
-        "__consumer_offsets" => Some("all groups and their committed offsets"),
-        "__share_group_state" => Some("the progress of all share groups"),
-        "__share_group_dead_letters" => Some("the pointers to the tasks that share groups gave up"),
-        "__transaction_state" => Some("the state of all transactions"),
-        _ => None,
     }
 }
 

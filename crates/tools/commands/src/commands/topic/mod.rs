@@ -124,7 +124,7 @@ pub(crate) fn run(args: TopicArgs) -> Outcome {
         Command::Tail(args) => consume::tail(args, &properties, cluster, out).await,
         Command::Redrive(args) => redrive::run(&args, &properties, cluster, out).await,
         Command::Backup(args) => backup::run(&args, cluster, out).await,
-        Command::Restore(args) => restore::run(&args, cluster, out).await,
+        Command::Restore(args) => restore::run(&args, &selection, cluster, out).await,
     })
 }
 

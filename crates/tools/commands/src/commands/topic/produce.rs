@@ -33,7 +33,7 @@ pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic produce orders < lines.txt          # one record per line
   ottla topic produce orders -s : < pairs.txt     # one KEY:VALUE per line
   ottla topic produce orders --value-schema orders-value '{\"id\":42}'
-  ottla topic produce orders -k 42 --tombstone --print-offsets
+  ottla topic produce orders -k 42 --tombstone -p 0 --print-offsets
   ottla topic consume a -o json | ottla topic produce b -i json --partition-by-key
 
 Each JSON line is an object with the optional fields key, value, headers, timestamp and partition.
@@ -64,7 +64,7 @@ pub(crate) struct Args {
     /// Target partition; by default, chosen by key hash, or per batch for records without a key
     #[arg(short, long, value_name = "NUMBER")]
     partition: Option<i32>,
-    /// Ignore the partition field of JSON input, so that the key selects the partition
+    /// Let the key select the partition as in Java's client, and ignore the partition field of JSON input
     #[arg(long, conflicts_with = "partition")]
     partition_by_key: bool,
     /// Write one null value for --key; with keys in the input, write each empty value as null
@@ -140,16 +140,23 @@ pub(crate) async fn run(
     let mut given = PropertyArgs::new(Client::Producer, &args.properties)?;
     let reader = settings::reader(args, &mut given)?;
     let (config, settings) = settings::producer(args, &mut given)?;
+    let names_partitioner = args.partition.is_some()
+        || args.partition_by_key
+        || given.values().text("partitioner.class").is_some();
     let properties = given.finish(properties, args.encoding.is_enabled(), cluster).await?;
-    cluster.topic_without_waiting(&args.topic).await.map_err(|failure| match failure {
-        Failure::NotFound(_) => Failure::NotFound(format!(
-            "topic {0} does not exist; create it with `ottla topic create {1}`, or run `ottla \
+    let topic =
+        cluster.topic_without_waiting(&args.topic).await.map_err(|failure| match failure {
+            Failure::NotFound(_) => Failure::NotFound(format!(
+                "topic {0} does not exist; create it with `ottla topic create {1}`, or run `ottla \
              topic list` to list topics",
-            args.topic,
-            crate::client::text::shell_word(&args.topic)
-        )),
-        other => other,
-    })?;
+                args.topic,
+                crate::client::text::shell_word(&args.topic)
+            )),
+            other => other,
+        })?;
+    if args.tombstone && topic.partitions.len() > 1 && !names_partitioner {
+        settings::check_tombstone_target(&args.topic, cluster).await?;
+    }
     let encoders = args.encoding.load(&properties, &cluster.target).await?;
     let subject_check = args.encoding.subject_check(&properties, &cluster.target).await;
     let producer = Producer::with_settings(cluster, config, settings).await?;

@@ -13,8 +13,8 @@ use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out};
 use crate::io::progress::Progress;
 use crate::runtime::until_signal;
+use crate::shared::consent::check_min_isr;
 use crate::shared::messages::{list, warn};
-use crate::shared::min_isr;
 use crate::shared::reassign::{self, Job, Status};
 use crate::shared::requests::retry;
 use crate::time::parse_timeout;
@@ -121,7 +121,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             let change = [AlterConfigOp::Set(MIN_ISR.to_owned(), to.to_string())];
             let topic = ConfigResource::topic(&step.topic);
             if !allow_below_min_isr {
-                min_isr::check(cluster, &topic, &change).await?;
+                check_min_isr(cluster, &topic, &change).await?;
             }
             retry(cluster, async |c| c.incremental_alter_configs(&topic, &change).await).await?;
         }

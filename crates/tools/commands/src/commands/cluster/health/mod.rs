@@ -47,6 +47,7 @@ pub(super) struct Args {
 pub(super) fn run(args: &Args, common: &Common) -> Outcome {
     let mut target = common.target()?;
     let mut out = Out::new(common.output);
+    out.outlive_reader();
     block_on(async {
         let done = match args.wait {
             None => report::show(args.node, &take_snapshot(&mut target).await?, &mut out),

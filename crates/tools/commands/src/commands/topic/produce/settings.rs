@@ -3,6 +3,7 @@
 use ottla_protocol::records::Compression;
 
 use super::{Args, Input};
+use crate::client::Cluster;
 use crate::client::produce::{Partitioner, ProducerConfig, ProducerSettings};
 use crate::commands::topic::properties::{PropertyArgs, agreed};
 use crate::failure::{Failure, Outcome, print_error};
@@ -61,6 +62,17 @@ pub(super) fn reader(args: &Args, given: &mut PropertyArgs) -> Outcome<Option<Re
         print_error("ottla: warning: --key-separator has no effect with -i json");
     }
     pairs.as_ref().map(Reader::new).transpose()
+}
+
+/// Fails if the topic is compacted, or may be. No record names its partitioner, so a tombstone could miss its key.
+pub(super) async fn check_tombstone_target(topic: &str, cluster: &Cluster) -> Outcome {
+    if cluster.is_compacted(topic).await == Some(false) {
+        return Ok(());
+    }
+    Err(usage(&format!(
+        "a tombstone deletes its key only in the same partition, and the clients partition keys differently; pass \
+         the key's partition of {topic} with -p, or --partition-by-key if Java's partitioner or this command wrote it"
+    )))
 }
 
 fn usage(text: &str) -> Failure {

@@ -27,6 +27,7 @@ use crate::shared::backup::manifest::{
     check_defects, checksum_note, incomplete_note, warn_incomplete,
 };
 use crate::shared::problems::{require_none, warn};
+use crate::shared::servers::Selection;
 
 pub(super) const EXAMPLES: &str = "\
 The command verifies the backup before it changes anything, and checks the record counts afterwards.
@@ -111,7 +112,12 @@ pub(super) fn verify(args: &Args, out: &mut Out) -> Outcome {
     out.flush()
 }
 
-pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+pub(super) async fn run(
+    args: &Args,
+    selection: &Selection,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome {
     let backup = read(args)?;
     let mut restore = Restore::new(args, &backup)?;
     let expiring = restore.validate(cluster).await?;
@@ -123,11 +129,14 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     warn(&expiring);
     if let Err(failure) = until_signal(restore.execute(cluster)).await {
         warn(&restore.all_problems());
-        restore.describe_state().iter().for_each(|line| print_error(format_args!("ottla: {line}")));
+        restore
+            .describe_state(selection)
+            .iter()
+            .for_each(|line| print_error(format_args!("ottla: {line}")));
         return Err(failure);
     }
     let problems = restore.all_problems();
-    let retry = restore.retry_groups();
+    let retry = restore.retry_groups(selection);
     if !args.allow_incomplete {
         let advice =
             retry.as_deref().unwrap_or("stop the producers, delete the topic and restore it again");
@@ -283,22 +292,20 @@ impl<'a> Restore<'a> {
     }
 
     /// How to restore the groups that failed.
-    fn retry_groups(&self) -> Option<String> {
+    fn retry_groups(&self, selection: &Selection) -> Option<String> {
         let flag = |id: &&str| format!(" --only-group={}", shell_word(id));
         let flags: String = self.failed_groups.keys().map(flag).collect();
         let topics: String = self.args.topics.iter().map(|topic| format!(" {topic}")).collect();
         let from = self.args.from.display().to_string();
         (!flags.is_empty()).then(|| {
-            format!(
-                "to restore the remaining groups, fix the cause and run `ottla topic \
-                 restore{topics} --from {}{flags}`",
-                shell_word(&from)
-            )
+            let words = format!("topic restore{topics} --from {}{flags}", shell_word(&from));
+            let command = selection.command(&words);
+            format!("to restore the remaining groups, fix the cause and run `{command}`")
         })
     }
 
     /// Describes the state in which an unfinished restore left the cluster, and how to continue.
-    fn describe_state(&self) -> Vec<String> {
+    fn describe_state(&self, selection: &Selection) -> Vec<String> {
         if !self.args.only_groups.is_empty() {
             return vec!["some offsets may not be restored; run the command again".to_owned()];
         }
@@ -313,14 +320,14 @@ impl<'a> Restore<'a> {
         if self.has_begun
             && let Some(Target { name, .. }) = left.first()
         {
+            let command = selection.command(&format!("topic delete --if-exists -- {name}"));
             lines.push(format!(
-                "topic {name} is incomplete and may have temporary settings; delete it with \
-                 `ottla topic delete --if-exists {name}`"
+                "topic {name} is incomplete and may have temporary settings; delete it with `{command}`"
             ));
         }
         lines
             .push(format!("to continue, run the command again with these topics: {}", names(left)));
-        lines.extend(self.retry_groups());
+        lines.extend(self.retry_groups(selection));
         lines
     }
 }

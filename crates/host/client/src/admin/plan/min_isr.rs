@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::messages::list;
-use crate::client::admin::configs::{
-    AlterConfigOp, ConfigResource, ConfigType, DescribeConfigsOptions,
-};
-use crate::client::{Cluster, TopicPartition};
-use crate::failure::{Failure, Outcome};
+use crate::admin::configs::{AlterConfigOp, ConfigResource, ConfigType, DescribeConfigsOptions};
+use crate::failure::Outcome;
+use crate::text::list;
+use crate::{Cluster, TopicPartition};
 
 const MIN_ISR: &str = "min.insync.replicas";
 /// The config sources of a value that is set on a topic, on one broker, and for all brokers.
@@ -23,13 +21,13 @@ enum NewValue {
     Inherited,
 }
 
-/// Fails if `changes` to a topic or to brokers would put a partition below its min ISR. Brokers cap the setting
+/// Says which partitions `changes` to a topic or to brokers would put below their min ISR. Brokers cap the setting
 /// at the replication factor, so only partitions with a replica out of sync can be affected.
-pub(crate) async fn check(
+pub async fn stopped_writes(
     cluster: &mut Cluster,
     resource: &ConfigResource,
     changes: &[AlterConfigOp],
-) -> Outcome {
+) -> Outcome<Option<String>> {
     let wanted = changes.iter().find_map(|change| match change {
         AlterConfigOp::Set(key, value) if key == MIN_ISR => {
             value.trim().parse::<usize>().ok().map(NewValue::Set)
@@ -37,13 +35,13 @@ pub(crate) async fn check(
         AlterConfigOp::Delete(key) if key == MIN_ISR => Some(NewValue::Inherited),
         _ => None,
     });
-    let Some(wanted) = wanted else { return Ok(()) };
+    let Some(wanted) = wanted else { return Ok(None) };
     let topics = match resource.kind {
         ConfigType::Topic => {
             cluster.metadata(Some(std::slice::from_ref(&resource.name))).await?.topics
         }
         ConfigType::Broker => cluster.all_topics().await?,
-        _ => return Ok(()),
+        _ => return Ok(None),
     };
     // By topic, the index and ISR size of each partition that the new value may stop.
     let mut short: BTreeMap<&str, Vec<(i32, usize)>> = BTreeMap::new();
@@ -89,11 +87,10 @@ pub(crate) async fn check(
             .extend(writable.map(|(index, _)| TopicPartition::new(&*result.resource_name, *index)));
     }
     if stopped.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
-    Err(Failure::Failed(format!(
-        "the new {MIN_ISR} would stop writes with acks=all to {}, which have fewer replicas in \
-         sync; wait for the replicas, or add --allow-below-min-isr",
+    Ok(Some(format!(
+        "the new {MIN_ISR} would stop writes with acks=all to {}, which have fewer replicas in sync",
         list(&stopped)
     )))
 }

@@ -1,0 +1,133 @@
+//! Finds what an administrative change would lose, although the user did not name it. The CLI and the console present
+//! these losses, and make the change only with consent.
+//!
+//! What the user may not read, or a dead broker does not tell, counts as a possible loss. Consent covers that too, so
+//! no plan blocks a repair.
+
+mod min_isr;
+mod retention;
+
+use std::time::Duration;
+
+use ottla_metadata::names::DEAD_LETTERS_TOPIC;
+use ottla_security::Operation;
+
+pub use self::min_isr::stopped_writes;
+use super::configs::{AlterConfigOp, ConfigEntry, ConfigResource};
+use crate::Cluster;
+use crate::failure::Outcome;
+
+/// The longest wait for one fact of a plan.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// An administrative change.
+#[derive(Debug, Clone, Copy)]
+pub enum Change<'a> {
+    /// Changes the settings of a resource.
+    Configure(&'a ConfigResource, &'a [AlterConfigOp]),
+    /// Adds partitions to a topic.
+    AddPartitions(&'a str),
+    /// Deletes topics.
+    DeleteTopics(&'a [String]),
+}
+
+impl Cluster {
+    /// Returns a sentence for each loss that needs consent.
+    pub async fn losses(&self, change: Change<'_>) -> Vec<String> {
+        match change {
+            Change::Configure(resource, ops) => retention::losses(self, resource, ops).await,
+            Change::AddPartitions(topic) => Vec::from_iter(self.loss_by_growth(topic).await),
+            Change::DeleteTopics(topics) => {
+                let registries = self.known_registry_topics().await;
+                let loss = |topic: &String| {
+                    Some(format!("deleting {topic} deletes {}", state_in(topic, &registries)?))
+                };
+                topics.iter().filter_map(loss).collect()
+            }
+        }
+    }
+
+    async fn loss_by_growth(&self, topic: &str) -> Option<String> {
+        if let Some(state) = state_in(topic, &self.known_registry_topics().await) {
+            return Some(format!("new partitions in {topic} can hide {state}"));
+        }
+        if !self.may_have_records(topic).await {
+            return None;
+        }
+        let harm = "new partitions move its keys, so later values and tombstones would miss the old records";
+        match self.is_compacted(topic).await {
+            Some(true) => Some(format!("topic {topic} is compacted, and {harm}")),
+            Some(false) => None,
+            None => Some(format!(
+                "failed to read the cleanup.policy of topic {topic}; if it is compacted, {harm}"
+            )),
+        }
+    }
+
+    /// Whether a topic is compacted; `None` if the user may not read its settings, or no broker responds.
+    pub async fn is_compacted(&self, topic: &str) -> Option<bool> {
+        Some(value_of(&self.topic_settings(topic).await?, "cleanup.policy")?.contains("compact"))
+    }
+
+    async fn known_registry_topics(&self) -> Vec<String> {
+        let mut cluster = self.fork();
+        look_up(cluster.registry_topics()).await.unwrap_or_else(|| vec!["_schemas".to_owned()])
+    }
+
+    /// False only if the topic is missing, or all its leaders report an empty log.
+    async fn may_have_records(&self, topic: &str) -> bool {
+        let metadata = match self.fork().topic_without_waiting(topic).await {
+            Ok(metadata) => metadata,
+            Err(failure) => return !failure.is_not_found(),
+        };
+        let extents =
+            self.probe_extents(std::slice::from_ref(&metadata), false, LOOKUP_TIMEOUT).await;
+        let empty = extents.values().filter(|extent| extent.records() == Some(0));
+        empty.count() < metadata.partitions.len()
+    }
+
+    /// Checks the permission first, because a denied request raises a health issue.
+    async fn topic_settings(&self, topic: &str) -> Option<Vec<ConfigEntry>> {
+        let (mut cluster, names) = (self.fork(), [topic.to_owned()]);
+        if !look_up(cluster.denied_topics(&names, Operation::DescribeConfigs)).await?.is_empty() {
+            return None;
+        }
+        look_up(cluster.describe_config(&ConfigResource::topic(topic), false)).await
+    }
+
+    /// Returns the settings of the first of these brokers that responds.
+    async fn broker_settings(&self, brokers: Vec<i32>) -> Option<Vec<ConfigEntry>> {
+        if look_up(self.fork().is_denied_on_cluster(Operation::DescribeConfigs)).await? {
+            return None;
+        }
+        for id in brokers {
+            let (mut cluster, broker) = (self.fork(), ConfigResource::broker(id));
+            if let Some(settings) = look_up(cluster.describe_config(&broker, false)).await {
+                return Some(settings);
+            }
+        }
+        None
+    }
+}
+
+async fn look_up<T>(fact: impl Future<Output = Outcome<T>>) -> Option<T> {
+    tokio::time::timeout(LOOKUP_TIMEOUT, fact).await.ok()?.ok()
+}
+
+fn value_of<'a>(settings: &'a [ConfigEntry], key: &str) -> Option<&'a str> {
+    settings.iter().find(|entry| entry.name == key)?.value.as_deref()
+}
+
+/// The state of the cluster that a topic stores.
+fn state_in(topic: &str, registries: &[String]) -> Option<&'static str> {
+    if registries.iter().any(|registry| registry == topic) {
+        return Some("all schemas, which consumers need to decode existing records");
+    }
+    match topic {
+        "__consumer_offsets" => Some("all groups and their committed offsets"),
+        "__share_group_state" => Some("the progress of all share groups"),
+        DEAD_LETTERS_TOPIC => Some("the pointers to the tasks that share groups gave up"),
+        "__transaction_state" => Some("the state of all transactions"),
+        _ => None,
+    }
+}
