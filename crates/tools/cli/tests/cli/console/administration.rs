@@ -88,7 +88,11 @@ fn changes() -> Vec<(&'static str, Value, [&'static str; 3])> {
     let secret = json!({"set": {"listener.name.client.ssl.key.password": SECRET}});
     vec![
         ("POST topics", json!({"name": "new"}), ["CREATE", "TOPIC", "new"]),
-        ("POST topics/orders/partitions", json!({"count": 3}), on_topic("ALTER")),
+        (
+            "POST topics/orders/partitions",
+            json!({"count": 3, "allow_loss": true}),
+            on_topic("ALTER"),
+        ),
         (
             "POST topics/orders/config",
             json!({"set": {"retention.ms": "60000"}}),

@@ -103,7 +103,7 @@ fn administer([first, second, third]: [Node; 3]) -> [Node; 2] {
         session.call(&format!("GET {CONFIG}"), &Value::Null).1["is_down"] == true
     });
     assert_eq!(session.setting(CONFIG, KEY)["value"], "1000002");
-    session.ok(&format!("POST {CONFIG}"), &json!({"reset": [KEY]}));
+    session.ok(&format!("POST {CONFIG}"), &json!({"reset": [KEY], "allow_loss": true}));
     assert_eq!(session.setting(CONFIG, KEY), Value::Null);
     let partial = "purged 2 of 4 partitions of topic split; not purged: 1, 3 (no leader)";
     session.fails("POST topics/split/purge", &json!({"confirm": "split"}), 503, partial);
