@@ -117,7 +117,8 @@ fn a_pattern_keeps_internal_topics_and_those_of_a_registry() {
         json("topic delete --matching .* --execute"),
         json!([{"topic": "orders", "state": "deleted"}])
     );
-    json("topic delete _schemas --allow-loss");
+    json("topic delete _schemas");
+    json("topic delete _schemas --if-exists");
 }
 
 #[test]

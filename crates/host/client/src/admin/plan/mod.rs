@@ -39,10 +39,15 @@ impl Cluster {
             Change::AddPartitions(topic) => Vec::from_iter(self.loss_by_growth(topic).await),
             Change::DeleteTopics(topics) => {
                 let registries = self.known_registry_topics().await;
-                let loss = |topic: &String| {
-                    Some(format!("deleting {topic} deletes {}", state_in(topic, &registries)?))
-                };
-                topics.iter().filter_map(loss).collect()
+                let mut losses = Vec::new();
+                for topic in topics {
+                    if let Some(state) = state_in(topic, &registries)
+                        && self.may_have_records(topic).await
+                    {
+                        losses.push(format!("deleting {topic} deletes {state}"));
+                    }
+                }
+                losses
             }
         }
     }
@@ -69,6 +74,7 @@ impl Cluster {
         Some(value_of(&self.topic_settings(topic).await?, "cleanup.policy")?.contains("compact"))
     }
 
+    /// An unknown name is no loss, because otherwise a user with few permissions would need consent for every topic.
     async fn known_registry_topics(&self) -> Vec<String> {
         let mut cluster = self.fork();
         look_up(cluster.registry_topics()).await.unwrap_or_else(|| vec!["_schemas".to_owned()])

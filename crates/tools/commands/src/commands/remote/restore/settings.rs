@@ -4,6 +4,7 @@ use ottla_config::{RestoreState, Settings};
 use ottla_tiered::restore::TopicRecord;
 
 use crate::client::text::shell_word;
+use crate::client::units::plain_value;
 
 /// The local retention if the original one is unknown: a day.
 const LOCAL_RETENTION_MS: &str = "86400000";
@@ -64,7 +65,9 @@ pub(super) fn confirmation(
         let Some(value) = source.setting(total).filter(|value| !value.starts_with('-')) else {
             continue;
         };
-        flags += &format!(" -c {total}={}", shell_word(value));
+        // The command rejects a short retention without a unit.
+        let unit = if plain_value(total, value).is_err() { "ms" } else { "" };
+        flags += &format!(" -c {total}={}{unit}", shell_word(value));
         let local = format!("local.{total}");
         if own_local(source, total).is_none() && overrides.iter().all(|(key, _)| *key != local) {
             flags += &format!(" -c {local}={AS_TOTAL}");

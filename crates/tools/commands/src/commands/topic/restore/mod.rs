@@ -320,7 +320,8 @@ impl<'a> Restore<'a> {
         if self.has_begun
             && let Some(Target { name, .. }) = left.first()
         {
-            let command = selection.command(&format!("topic delete --if-exists -- {name}"));
+            let command =
+                selection.command(&format!("topic delete --if-exists --allow-loss -- {name}"));
             lines.push(format!(
                 "topic {name} is incomplete and may have temporary settings; delete it with `{command}`"
             ));
