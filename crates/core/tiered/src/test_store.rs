@@ -38,7 +38,10 @@ impl TestStore {
 
     /// Runs operations, including those that their callbacks queue, until none is left.
     pub fn run_all(&self) {
-        while !self.is_paused.load(Ordering::Relaxed) && self.run_queued() > 0 {}
+        if self.is_paused.load(Ordering::Relaxed) {
+            return;
+        }
+        while self.run_queued() > 0 {}
     }
 
     fn submit<T: 'static>(
