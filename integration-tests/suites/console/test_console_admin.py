@@ -288,6 +288,37 @@ def test_settings_are_edited_and_reset(node, browser):
     assert "INVALID_CONFIG" in browser.first("dialog[open] .notice.bad").text
 
 
+def test_a_form_shows_a_loss_and_asks_for_consent(node, browser):
+    node.cli("topic", "create", "archive", "-c", "retention.ms=-1")
+    node.cli("topic", "produce", "archive", "-i", "json", stdin='{"value": "v", "timestamp": 1600000000000}')
+    state = overrides(node, "--topic", "archive")
+    for button, fields in (("Reset retention.ms", {}), ("Edit retention.ms", {"value": "3d"})):
+        browser.visit("admin", "topics/archive/config").submit(button, fields)
+        assert "up to 1 record(s) would expire" in browser.first("dialog[open] .notice.bad").text
+        assert "retention.ms=-1" in state()
+    browser.first("dialog[open] [name='allow_loss']").click()
+    browser.first("dialog[open] button.main").click()
+    browser.first("#report .notice")
+    assert "retention.ms=259200000" in state()
+    browser.visit("admin", "topics/archive").press("Delete…")
+    node.cli("topic", "delete", "archive")
+    node.cli("topic", "create", "archive")
+    browser.first("dialog[open] [name='confirm']").send_keys("archive" + Keys.ENTER)
+    assert "created again" in browser.first("dialog[open] .notice.bad").text
+    node.cli("topic", "delete", "archive")
+
+
+def test_a_quota_form_saves_only_what_was_edited(node, browser):
+    browser.visit("admin", "access").submit("Add a quota…", {"user": "default", "producer_byte_rate": "1GiB"})
+    browser.press("Edit quotas of default user")
+    node.cli("quota", "set", "--user", "default", "producer_byte_rate=2GB")
+    browser.first("dialog[open] [name='consumer_byte_rate']").send_keys("3GB" + Keys.ENTER)
+    browser.shows_row("default user", "consumer_byte_rate")
+    [row] = json.loads(node.cli("quota", "list", "--user", "default", "-o", "json"))
+    assert row["quotas"] == {"producer_byte_rate": 2e9, "consumer_byte_rate": 3e9}
+    node.cli("quota", "unset", "--user", "default", *row["quotas"])
+
+
 def test_a_secret_setting_is_never_shown(node, browser):
     fields = {"name": "listener.name.plaintext.ssl.key.password", "value": PASSWORD}
     act(browser, "config/1", "Add a setting…", fields, "ALTER_CONFIGS the CLUSTER", overrides(node, "--broker", "1"))

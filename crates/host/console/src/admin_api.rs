@@ -20,6 +20,7 @@ pub(crate) struct Config {
     pub(crate) brokers: Vec<i32>,
     /// Whether `settings` holds only the overrides, because the broker is down.
     pub(crate) is_down: bool,
+    pub(crate) topic_id: Option<String>,
 }
 
 #[derive(Debug, Default, Serialize)]

@@ -49,6 +49,15 @@ impl Rules {
 }
 
 impl Cluster {
+    /// Returns why the brokers reject `name`, whatever topic has it. A prefix that the user may not read is no reason.
+    pub async fn dead_letter_name_problem(&mut self, name: &str) -> Outcome<Option<String>> {
+        let Rules { prefix, is_assumed, .. } = self.dead_letter_rules().await?;
+        if !is_assumed && !name.starts_with(&prefix) {
+            return Ok(Some(format!("its name must start with {prefix}, the brokers' {PREFIX}")));
+        }
+        Ok(super::validate::topic(name).err())
+    }
+
     /// Returns why failed records would not reach the topic `name`. Fails if the user may not find that out.
     pub async fn dead_letter_topic_problem(&mut self, name: &str) -> Outcome<Option<String>> {
         let version = self.finalized_features().await?.get("share.version").copied().unwrap_or(0);

@@ -70,6 +70,24 @@ impl Cluster {
         entity: &[Component],
         changes: &[(String, Option<f64>)],
     ) -> Outcome {
+        self.send_quota_changes(entity, changes, false).await
+    }
+
+    /// Fails as [`Self::alter_client_quotas`] would, but changes nothing.
+    pub async fn validate_quota_changes(
+        &mut self,
+        entity: &[Component],
+        changes: &[(String, Option<f64>)],
+    ) -> Outcome {
+        self.send_quota_changes(entity, changes, true).await
+    }
+
+    async fn send_quota_changes(
+        &mut self,
+        entity: &[Component],
+        changes: &[(String, Option<f64>)],
+        validate_only: bool,
+    ) -> Outcome {
         let part = |(kind, name): &Component| EntityData {
             entity_type: (*kind).into(),
             entity_name: name.as_deref().map(Into::into),
@@ -87,7 +105,7 @@ impl Cluster {
                 ops: changes.iter().map(op).collect(),
                 ..Default::default()
             }],
-            validate_only: false,
+            validate_only,
             ..Default::default()
         };
         for entry in self.call_controller(&request, i16::MAX).await?.entries {

@@ -121,6 +121,15 @@ impl Access {
         }
     }
 
+    /// The user of a login with SCRAM.
+    pub fn scram_user(&self) -> Option<&str> {
+        self.scram_hash()?;
+        match &self.login.as_ref()?.source {
+            Source::Static(Credentials::Password { user, .. }) => Some(user),
+            _ => None,
+        }
+    }
+
     /// Returns the SASL credentials as `USER:PASSWORD` or `Bearer TOKEN`; `None` if HTTP cannot carry them.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 // Access control: SCRAM users, ACLs and client quotas.
 
 import { ApiError, errorMessage, get, post, remove } from "./api.js";
-import { checkbox, choice, field, openForm, rowButton, textOf } from "./dialog.js";
+import { checkbox, choice, consentOf, field, openForm, rowButton, textOf } from "./dialog.js";
 import { fill, h, patch } from "./dom.js";
 import { bytes, exact, listing, notice, rate, sign } from "./show.js";
 
@@ -45,10 +45,10 @@ const setPassword = (user) => openForm({
 /** @param {string} name */
 const deleteUser = (name) => openForm({
   title: `Delete user ${name}`,
-  content: h("p", null, "The user can no longer authenticate with SCRAM. Open connections and the user’s ACLs remain."),
+  content: h("p", null, "The user can no longer authenticate with SCRAM, and its SCRAM connections close. Its ACLs remain."),
   action: "Delete user",
   isDestructive: true,
-  send: () => remove("users", { name, confirm: name }),
+  send: (form) => remove("users", { name, confirm: name, ...consentOf(form) }),
 });
 
 /** @param {Record<string, string[]>} operations the operations of each resource type */
@@ -129,7 +129,9 @@ function addQuota() {
     send: (form) => {
       const values = quotaValues(form).filter(([, value]) => value != null);
       if (values.length === 0) throw new ApiError(0, "Enter at least one quota.");
-      const entity = textOf(form, "types").split(",").map((type) => [type, textOf(form, type) || null]);
+      // As in the CLI, the name "default" stands for the default entity.
+      const nameOf = (/** @type {string} */ type) => (["", "default"].includes(textOf(form, type)) ? null : textOf(form, type));
+      const entity = textOf(form, "types").split(",").map((type) => [type, nameOf(type)]);
       return post("quotas", { entity: Object.fromEntries(entity), values: Object.fromEntries(values) });
     },
   });

@@ -13,8 +13,8 @@ const SOURCES = { topic: "topic override", broker: "broker override", cluster: "
 /** The largest 64-bit and 32-bit integers, which settings use to mean no limit. */
 const [LONG_MAX, INT_MAX] = ["9223372036854775807", "2147483647"];
 
-/** The settings whose change can delete records. */
-const DELETES_RECORDS = /retention|cleanup\.policy/;
+/** The names of the settings that may hold a secret. */
+const SECRET = /password|secret|jaas|\.key$|token/i;
 
 /** Formats a duration in the largest unit that it fills. @param {number} millis */
 function duration(millis) {
@@ -66,8 +66,7 @@ function edit(path, setting) {
   openForm({
     title: `Edit ${name}`,
     content: [h("p", { class: "soft" }, documentation(setting.documentation), valid && [" Valid values: ", h("code", null, valid)]),
-      input, h("datalist", { id: "setting-options" }, options.map((option) => h("option", { value: option }))),
-      DELETES_RECORDS.test(name) && notice("Records that the new value no longer retains are deleted permanently.")],
+      input, h("datalist", { id: "setting-options" }, options.map((option) => h("option", { value: option })))],
     action: "Save",
     send: (form) => post(path, { set: { [name]: textOf(form, "value") }, ...consentOf(form) }),
   });
@@ -82,13 +81,16 @@ const reset = (path, { name }) => openForm({
 });
 
 /** Sets a key that is not listed, such as one with a listener's prefix. @param {string} path */
-const addSetting = (path) => openForm({
-  title: "Add a setting",
-  content: [field("Name", { name: "name", required: true, placeholder: "listener.name.clients.max.connections" }),
-    field("Value", { name: "value", type: "password", autocomplete: "new-password" }, "Masked, because the value may be a secret.")],
-  action: "Save",
-  send: (form) => post(path, { set: { [textOf(form, "name").trim()]: textOf(form, "value") }, ...consentOf(form) }),
-});
+function addSetting(path) {
+  const value = field("Value", { name: "value", autocomplete: "new-password" }, "A secret’s value is masked.");
+  const mask = (/** @type {any} */ event) => { value.querySelector("input").type = SECRET.test(event.target.value) ? "password" : "text"; };
+  openForm({
+    title: "Add a setting",
+    content: [field("Name", { name: "name", required: true, placeholder: "listener.name.clients.max.connections", input: mask }), value],
+    action: "Save",
+    send: (form) => post(path, { set: { [textOf(form, "name").trim()]: textOf(form, "value") }, ...consentOf(form) }),
+  });
+}
 
 /** @param {string} path @returns {import("./show.js").Column[]} */
 const columns = (path) => [
@@ -121,7 +123,7 @@ async function settings(place, path, controls) {
       && (row.is_override || !form.has("overrides")) && !(row.read_only && form.has("editable")));
     shown.sort((/** @type {any} */ a, /** @type {any} */ b) => b.is_override - a.is_override);
     patch(rows, data.is_down && notice("This broker is down, so only its overrides are known. Changes take effect when it starts."),
-      table(columns(path), shown, { empty: "No matching settings." }),
+      table(columns(`${path}?review=true${data.topic_id ? `&topic_id=${data.topic_id}` : ""}`), shown, { empty: "No matching settings." }),
       h("p", { class: "soft" }, `${count(shown.length)} of ${count(data.settings.length)} settings`));
   };
   draw();
@@ -151,6 +153,6 @@ export function brokerConfig(place, _session, id) {
       [["default", "Cluster default"], ...data.brokers.map((/** @type {number} */ one) => [`${one}`, `Broker ${one}`])]);
     scope.className = "first";
     scope.querySelector("select").value = id;
-    return [scope, h("button", { type: "button", class: "last", click: () => addSetting(path) }, "Add a setting…")];
+    return [scope, h("button", { type: "button", class: "last", click: () => addSetting(`${path}?review=true`) }, "Add a setting…")];
   });
 }

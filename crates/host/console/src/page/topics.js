@@ -57,33 +57,33 @@ const createTopic = () => openForm({
 });
 
 /** @param {any} topic */
-const addPartitions = ({ name, partitions }) => openForm({
+const addPartitions = ({ name, id, partitions }) => openForm({
   title: `Add partitions to ${name}`,
   content: [field("New partition count", { name: "count", type: "number", required: true, min: partitions + 1, max: 2 ** 31 - 1,
     value: partitions + 1 }, `The current count is ${count(partitions)}.`),
   notice("Partitions cannot be removed. Keys will map to other partitions, so new records lose their order relative to existing ones.")],
   action: "Add partitions",
-  send: (form) => post(`topics/${part(name)}/partitions`, { count: numberOf(form, "count"), ...consentOf(form) }),
+  send: (form) => post(`topics/${part(name)}/partitions?topic_id=${id}`, { count: numberOf(form, "count"), ...consentOf(form) }),
 });
 
 /** @param {any} topic */
-const purgeTopic = ({ name }) => openForm({
+const purgeTopic = ({ name, id }) => openForm({
   title: `Purge topic ${name}`,
   content: h("p", null, "This permanently deletes all records. The topic and its configuration remain, and offsets continue from their current values."),
   action: "Purge topic",
   isDestructive: true,
   typeToConfirm: name,
-  send: (form) => post(`topics/${part(name)}/purge`, { confirm: textOf(form, "confirm") }),
+  send: (form) => post(`topics/${part(name)}/purge?topic_id=${id}`, { confirm: textOf(form, "confirm") }),
 });
 
 /** @param {any} topic */
-const deleteTopic = ({ name }) => openForm({
+const deleteTopic = ({ name, id }) => openForm({
   title: `Delete topic ${name}`,
   content: h("p", null, "This permanently deletes the topic, its records and configuration, and the offsets that groups committed for it."),
   action: "Delete topic",
   isDestructive: true,
   typeToConfirm: name,
-  send: (form) => remove(`topics/${part(name)}`, { confirm: textOf(form, "confirm"), ...consentOf(form) }),
+  send: (form) => remove(`topics/${part(name)}?topic_id=${id}`, { confirm: textOf(form, "confirm"), ...consentOf(form) }),
   next: () => "topics",
 });
 
@@ -150,7 +150,8 @@ export async function oneTopic(place, session, name) {
   const [top, rest] = [h("div"), h("div")];
   const refresh = async () => {
     const data = await get(`topics/${part(name)}`);
-    const { topic, partitions, readers } = data;
+    const { partitions, readers } = data;
+    const topic = { ...data.topic, id: data.id };
     patch(top, h("h1", null, name), h("div", { class: "bar" },
       data.may_read && h("a", { class: "button", href: `#/topics/${part(name)}/messages` }, "Messages"),
       h("a", { class: "button", href: `#/topics/${part(name)}/config` }, "Configuration"),

@@ -9,10 +9,12 @@ use crate::client::admin::dead_letter_topic::DEAD_LETTER_TOPIC;
 use crate::client::admin::plan::Change;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
+use crate::runtime::block_on;
 use crate::shared::common::{Common, with_cluster};
-use crate::shared::consent::{Consent, check_min_isr};
+use crate::shared::consent::{Consent, LapsingConsent, check_min_isr};
 use crate::shared::messages::warn;
-use crate::shared::settings::{self, Listing, check_known, row};
+use crate::shared::optional;
+use crate::shared::settings::{self, Listing, check_known, describe_change, row};
 
 const EXAMPLES: &str = "Examples:
   ottla config list topic orders              # overrides only
@@ -73,6 +75,11 @@ enum Command {
         /// Raise min.insync.replicas even if partitions have fewer replicas in sync
         #[arg(long)]
         allow_below_min_isr: bool,
+        #[command(flatten)]
+        lapsing: LapsingConsent,
+        /// Validate the change and show its losses, without applying it
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Reset settings to their defaults
     Unset {
@@ -89,6 +96,9 @@ enum Command {
         allow_below_min_isr: bool,
         #[command(flatten)]
         consent: Consent,
+        /// Validate the change and show its losses, without applying it
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 
@@ -124,6 +134,21 @@ impl TypeArg {
     }
 }
 
+impl ConfigArgs {
+    /// Describes the losses that keep provisioning from running this command.
+    pub(crate) fn unattended_losses(&self) -> Outcome<Vec<String>> {
+        let Command::Set { kind, name, settings, lapsing, .. } = &self.command else {
+            return Ok(Vec::new());
+        };
+        let (resource, changes) = (kind.resource(name), assignments(settings));
+        let target = self.common.target()?;
+        block_on(async {
+            let cluster = Cluster::connect(target).await?;
+            Ok(lapsing.uncovered(&cluster, &[Change::Configure(&resource, &changes)]).await)
+        })?
+    }
+}
+
 pub(crate) fn run(args: ConfigArgs) -> Outcome {
     with_cluster(&args.common, async |cluster, out| execute(args.command, cluster, out).await)
 }
@@ -139,31 +164,37 @@ async fn execute(command: Command, cluster: &mut Cluster, out: &mut Out) -> Outc
             settings::list(&kind.resource(&name), listing, cluster, out).await
         }
         Command::Get { kind, name, keys } => get(kind, &name, &keys, cluster, out).await,
-        Command::Set { kind, name, settings, allow_below_min_isr } => {
+        Command::Set { kind, name, settings, allow_below_min_isr, lapsing, dry_run } => {
+            let (resource, changes) = (kind.resource(&name), assignments(&settings));
             if kind == TypeArg::Broker {
                 let keys: Vec<&str> = settings.iter().map(|(key, _)| key.as_str()).collect();
-                cluster
-                    .check_dynamic_keys(&kind.resource(&name), &keys)
-                    .await
-                    .map_err(Failure::Failed)?;
+                cluster.check_dynamic_keys(&resource, &keys).await.map_err(Failure::Failed)?;
             }
-            let changes: Vec<_> =
-                settings.into_iter().map(|(key, value)| AlterConfigOp::Set(key, value)).collect();
+            if kind == TypeArg::Group {
+                check_dead_letter_topic(&changes, cluster).await?;
+            }
             if !allow_below_min_isr {
-                check_min_isr(cluster, &kind.resource(&name), &changes).await?;
+                check_min_isr(cluster, &resource, &changes).await?;
             }
-            change(kind, &name, &changes, cluster, out).await
+            let plan = [Change::Configure(&resource, &changes)];
+            Consent::default().check_with(&lapsing, cluster, &plan).await?;
+            change(&resource, &changes, dry_run, cluster, out).await
         }
-        Command::Unset { kind, name, keys, allow_below_min_isr, consent } => {
-            check_known(&kind.resource(&name), &keys, cluster).await?;
+        Command::Unset { kind, name, keys, allow_below_min_isr, consent, dry_run } => {
+            let resource = kind.resource(&name);
+            check_known(&resource, &keys, cluster).await?;
             let changes: Vec<_> = keys.into_iter().map(AlterConfigOp::Delete).collect();
-            consent.check(cluster, &[Change::Configure(&kind.resource(&name), &changes)]).await?;
             if !allow_below_min_isr {
-                check_min_isr(cluster, &kind.resource(&name), &changes).await?;
+                check_min_isr(cluster, &resource, &changes).await?;
             }
-            change(kind, &name, &changes, cluster, out).await
+            consent.check(cluster, &[Change::Configure(&resource, &changes)]).await?;
+            change(&resource, &changes, dry_run, cluster, out).await
         }
     }
+}
+
+fn assignments(settings: &[(String, String)]) -> Vec<AlterConfigOp> {
+    settings.iter().map(|(key, value)| AlterConfigOp::Set(key.clone(), value.clone())).collect()
 }
 
 async fn get(
@@ -190,44 +221,59 @@ async fn get(
 }
 
 async fn change(
-    kind: TypeArg,
-    name: &str,
+    resource: &ConfigResource,
     changes: &[AlterConfigOp],
+    dry_run: bool,
     cluster: &mut Cluster,
     out: &mut Out,
 ) -> Outcome {
-    let resource = kind.resource(name);
-    if kind == TypeArg::Topic {
+    if resource.kind == ConfigType::Topic {
         // Look up the topic first: this gives a more helpful error than the broker's.
-        cluster.topic_without_waiting(name).await?;
+        cluster.topic_without_waiting(&resource.name).await?;
     }
-    cluster.incremental_alter_configs(&resource, changes).await?;
-    if kind == TypeArg::Group {
-        check_dead_letter_topic(changes, cluster).await;
+    let name = if resource.name.is_empty() { "default" } else { &resource.name };
+    let value = json!({
+        "type": resource.kind.label(), "name": name, "settings": changes.len(), "dry_run": dry_run,
+    });
+    if dry_run {
+        cluster.validate_config_changes(resource, changes).await?;
+        let lines: String = changes.iter().map(describe_change).collect();
+        return out.report(&value, || {
+            format!(
+                "The settings of {resource} would change:
+{lines}"
+            )
+        });
     }
-    let value = json!({"type": resource.kind.label(), "name": name, "settings": changes.len()});
+    cluster.incremental_alter_configs(resource, changes).await?;
     out.report(&value, || format!("Updated {} setting(s) of {resource}.", changes.len()))
 }
 
-/// Warns of a dead-letter topic that cannot work. The brokers accept it, because it may be created later.
-async fn check_dead_letter_topic(changes: &[AlterConfigOp], cluster: &mut Cluster) {
+/// Fails for a dead-letter topic that can never work, and warns of one that does not work yet. The brokers accept both.
+async fn check_dead_letter_topic(changes: &[AlterConfigOp], cluster: &mut Cluster) -> Outcome {
     let name = changes.iter().find_map(|change| match change {
         AlterConfigOp::Set(key, name) if key == DEAD_LETTER_TOPIC => Some(name.trim()),
         _ => None,
     });
-    let Some(name) = name.filter(|name| !name.is_empty()) else { return };
-    let checked = crate::shared::optional::fetch(cluster, async |it| {
-        it.dead_letter_topic_problem(name).await
-    })
-    .await;
-    match checked {
+    let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(()) };
+    let lasting =
+        optional::fetch(cluster, async |it| it.dead_letter_name_problem(name).await).await;
+    if let Some(Some(problem)) = lasting {
+        return Err(Failure::Failed(format!(
+            "nothing was changed: {name} cannot be a dead-letter topic: {problem}"
+        )));
+    }
+    match optional::fetch(cluster, async |it| it.dead_letter_topic_problem(name).await).await {
         // The check succeeded and found no problem.
         Some(None) => {}
         Some(Some(problem)) => warn(&format!(
-            "warning: the group will discard its failed records instead of writing them to the topic {name}: {problem}"
+            "warning: the group's failed records will not reach the topic {name} yet: {problem}"
         )),
         None => {
-            warn(&format!("warning: failed to check whether the topic {name} accepts dead letters"))
+            warn(&format!(
+                "warning: failed to check whether the topic {name} accepts dead letters"
+            ));
         }
     }
+    Ok(())
 }

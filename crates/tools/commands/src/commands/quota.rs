@@ -44,6 +44,9 @@ enum Command {
         /// Quotas to set
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = crate::shared::units::setting)]
         quotas: Vec<(String, String)>,
+        /// Validate the change without applying it
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Remove quotas
     Unset {
@@ -52,6 +55,9 @@ enum Command {
         /// Quota names
         #[arg(required = true, value_name = "KEY")]
         keys: Vec<String>,
+        /// Validate the change without applying it
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 
@@ -93,7 +99,7 @@ impl EntityArgs {
 pub(crate) fn run(args: QuotaArgs) -> Outcome {
     with_cluster(&args.common, async |cluster, out| match args.command {
         Command::List(entity) => list(&entity.components(), cluster, out).await,
-        Command::Set { entity, quotas } => {
+        Command::Set { entity, quotas, dry_run } => {
             let entity = entity.required()?;
             validate::quota_entity(&entity).map_err(Failure::Usage)?;
             let mut changes = Vec::new();
@@ -103,20 +109,31 @@ pub(crate) fn run(args: QuotaArgs) -> Outcome {
                 })?;
                 changes.push((key, Some(number)));
             }
-            cluster.alter_client_quotas(&entity, &changes).await?;
-            done(changes.len(), out)
+            change(&entity, &changes, dry_run, cluster, out).await
         }
-        Command::Unset { entity, keys } => {
+        Command::Unset { entity, keys, dry_run } => {
             let entity = entity.required()?;
             let changes: Vec<_> = keys.into_iter().map(|key| (key, None)).collect();
-            cluster.alter_client_quotas(&entity, &changes).await?;
-            done(changes.len(), out)
+            change(&entity, &changes, dry_run, cluster, out).await
         }
     })
 }
 
-fn done(count: usize, out: &mut Out) -> Outcome {
-    out.report(&json!({"quotas": count}), || format!("Updated {count} quota(s)."))
+async fn change(
+    entity: &[Component],
+    changes: &[(String, Option<f64>)],
+    dry_run: bool,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome {
+    let count = changes.len();
+    let value = json!({"quotas": count, "dry_run": dry_run});
+    if dry_run {
+        cluster.validate_quota_changes(entity, changes).await?;
+        return out.report(&value, || format!("{count} quota(s) would be updated."));
+    }
+    cluster.alter_client_quotas(entity, changes).await?;
+    out.report(&value, || format!("Updated {count} quota(s)."))
 }
 
 async fn list(entity: &[Component], cluster: &mut Cluster, out: &mut Out) -> Outcome {

@@ -3,13 +3,14 @@
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
-use ottla_security::Secret;
 use ottla_security::sasl::{Hash, Mechanism};
+use ottla_security::{Operation, Secret};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use serde_json::json;
 
 use crate::client::Cluster;
 use crate::client::admin::credentials::UserCredentials;
+use crate::client::admin::plan::Change;
 use crate::client::admin::validate;
 use crate::client::text::{escape, shell_word};
 use crate::failure::{Failure, Outcome, file_error, print_error};
@@ -17,6 +18,7 @@ use crate::io::input::Lines;
 use crate::io::output::Out;
 use crate::scram::{ITERATIONS, ITERATIONS_MAX, credential, parse_mechanism, stable_credential};
 use crate::shared::common::{Common, with_cluster};
+use crate::shared::consent::Consent;
 
 const EXAMPLES: &str = "On a terminal, the command prompts for the password; otherwise it reads the first line of standard
 input. The password is never an argument, because other local users could read it.
@@ -48,14 +50,22 @@ enum Command {
     /// Add a user or change a password
     Add(AddArgs),
     /// Remove a user and close its connections; the user's ACLs are kept
-    Remove {
-        /// User name
-        #[arg(value_name = "NAME")]
-        user: String,
-        /// Remove the user even if nodes authenticate to each other as that user
-        #[arg(long)]
-        allow_node_user: bool,
-    },
+    Remove(RemoveArgs),
+}
+
+#[derive(Debug, clap::Args)]
+struct RemoveArgs {
+    /// User name
+    #[arg(value_name = "NAME")]
+    user: String,
+    /// Remove the user even if nodes authenticate to each other as that user
+    #[arg(long)]
+    allow_node_user: bool,
+    #[command(flatten)]
+    consent: Consent,
+    /// Check the removal without making it
+    #[arg(long)]
+    dry_run: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -83,12 +93,15 @@ struct AddArgs {
     /// stores the same credential
     #[arg(long)]
     stable_salt: bool,
+    /// Check the change without making it; reads no password
+    #[arg(long)]
+    dry_run: bool,
 }
 
 pub(crate) fn run(args: &UserArgs) -> Outcome {
     // Read the password before connecting, because the user may take a long time to type it.
     let password = match &args.command {
-        Command::Add(add) => Some(password(add)?),
+        Command::Add(add) if !add.dry_run => Some(password(add)?),
         _ => None,
     };
     with_cluster(&args.common, async |cluster, out| match &args.command {
@@ -97,9 +110,7 @@ pub(crate) fn run(args: &UserArgs) -> Outcome {
             let password = password.unwrap_or_else(|| Secret::from(""));
             set(add, &password, cluster, out).await
         }
-        Command::Remove { user, allow_node_user } => {
-            remove(user, *allow_node_user, cluster, out).await
-        }
+        Command::Remove(args) => remove(args, cluster, out).await,
     })
 }
 
@@ -128,6 +139,11 @@ async fn set(add: &AddArgs, password: &Secret, cluster: &mut Cluster, out: &mut 
         some => some,
     };
     let before = cluster.find_credentials(&add.user).await;
+    if add.dry_run {
+        warn(&before, hashes);
+        let change = if before.has_scram() { "get a new password" } else { "be added" };
+        return preview(&add.user, change, cluster, out).await;
+    }
     // Send one request per mechanism: a request must not name a user twice.
     for (done, hash) in hashes.iter().enumerate() {
         let made = if add.stable_salt {
@@ -147,6 +163,12 @@ async fn set(add: &AddArgs, password: &Secret, cluster: &mut Cluster, out: &mut 
     })
 }
 
+async fn preview(user: &str, change: &str, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    cluster.require_on_cluster(Operation::Alter).await?;
+    let text = || format!("User {} would {change}.", escape(user));
+    out.report(&json!({"user": user, "dry_run": true}), text)
+}
+
 /// Names the credentials that a failed command has already changed.
 fn report_partial<'a>(change: &str, done: impl Iterator<Item = &'a Hash>) {
     for name in done.map(|hash| Mechanism::Scram(*hash).name()) {
@@ -163,12 +185,8 @@ fn warn(before: &UserCredentials, changed: &[Hash]) {
     }
 }
 
-async fn remove(
-    user: &str,
-    allow_node_user: bool,
-    cluster: &mut Cluster,
-    out: &mut Out,
-) -> Outcome {
+async fn remove(args: &RemoveArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let user = args.user.as_str();
     let found = cluster.describe_user_scram_credentials(Some(user)).await?;
     let mut hashes: Vec<_> =
         found.iter().flat_map(|(_, all)| all).filter_map(|credential| credential.hash).collect();
@@ -180,8 +198,14 @@ async fn remove(
         let text = format!("user {user} does not exist; run `ottla user list` to list users");
         return Err(Failure::NotFound(text));
     }
-    if let Some(risk) = before.removal_risk().filter(|_| !allow_node_user) {
+    if let Some(risk) = before.removal_risk().filter(|_| !args.allow_node_user) {
         return Err(Failure::Failed(risk));
+    }
+    let caller = cluster.target.access.scram_user();
+    args.consent.check(cluster, &[Change::RemoveUser { user, caller }]).await?;
+    if args.dry_run {
+        warn(&before, &hashes);
+        return preview(user, "be removed", cluster, out).await;
     }
     for (done, hash) in hashes.iter().enumerate() {
         let result = cluster.alter_user_scram_credentials(user, Vec::new(), vec![*hash]).await;

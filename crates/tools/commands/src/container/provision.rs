@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use clap::Parser;
 
+use crate::args::Command as Parsed;
 use crate::client::text::shell_word;
 use crate::failure::{Failure, Outcome, failed, print_error};
 use crate::io::input::key_value;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(super) const EXAMPLES: &str = r#"The command first checks the options of all commands. It stops at the first one that fails.
+pub(super) const EXAMPLES: &str = r#"The command first checks the options of all commands, and whether one would delete existing records.
+Such a command needs --replaces with the current value. It stops at the first command that fails.
 
 Example:
   ottla container provision '["topic","create","orders","--if-not-exists"]' '["acl","add","shop","write","topic","orders"]'"#;
@@ -26,6 +28,12 @@ pub(crate) struct Args {
     /// The arguments of each command, as a JSON array of strings
     #[arg(value_name = "ARGUMENTS", required = true)]
     commands: Vec<String>,
+}
+
+/// A command to run.
+struct Line {
+    words: Vec<String>,
+    command: Parsed,
 }
 
 /// A headless Service that selects the ready pods of one revision.
@@ -41,9 +49,16 @@ pub(super) fn run(args: &Args) -> Outcome {
     args.rollouts.iter().for_each(Rollout::wait);
     let program = std::env::current_exe()
         .map_err(|error| failed(format_args!("failed to find the ottla executable: {error}")))?;
-    for (done, words) in commands.iter().enumerate() {
-        let line = command_line(words);
+    for line in &commands {
+        // An earlier command may remove the cause of a failure, such as a missing ACL.
+        if let Ok(losses) = line.losses() {
+            line.check(&losses, 0)?;
+        }
+    }
+    for (done, command) in commands.iter().enumerate() {
+        let (words, line) = (&command.words, command_line(&command.words));
         print_error(format_args!("$ {line}"));
+        command.check(&command.losses()?, done)?;
         let status = Command::new(&program).args(words).stdin(Stdio::null()).status();
         let status =
             status.map_err(|error| failed(format_args!("failed to start `{line}`: {error}")))?;
@@ -56,6 +71,28 @@ pub(super) fn run(args: &Args) -> Outcome {
         }
     }
     Ok(())
+}
+
+impl Line {
+    fn losses(&self) -> Outcome<Vec<String>> {
+        match &self.command {
+            Parsed::Topic(args) => args.unattended_losses(),
+            Parsed::Config(args) => args.unattended_losses(),
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    /// Fails if there are `losses`. `done` commands have run before.
+    fn check(&self, losses: &[String], done: usize) -> Outcome {
+        if losses.is_empty() {
+            return Ok(());
+        }
+        Err(failed(format_args!(
+            "provisioning stopped after {done} command(s), because `{}` needs consent: {}",
+            command_line(&self.words),
+            losses.join("; ")
+        )))
+    }
 }
 
 impl Rollout {
@@ -85,19 +122,22 @@ fn parse_rollout(text: &str) -> Result<Rollout, String> {
     Ok(Rollout { host, pods })
 }
 
-fn parse_command(json: &str) -> Outcome<Vec<String>> {
+fn parse_command(json: &str) -> Outcome<Line> {
     let words: Vec<String> = serde_json::from_str(json).map_err(|error| {
         Failure::Usage(format!("{json} is not a JSON array of strings: {error}"))
     })?;
     let line = std::iter::once("ottla").chain(words.iter().map(String::as_str));
-    if let Err(error) = crate::args::Args::try_parse_from(line) {
-        return Err(Failure::Usage(format!(
-            "no command was run, because `{}` is invalid: {}",
-            command_line(&words),
-            cause_in_one_line(&error)
-        )));
+    let invalid = |cause: String| {
+        let line = command_line(&words);
+        Failure::Usage(format!("no command was run, because `{line}` is invalid: {cause}"))
+    };
+    if words.iter().any(|word| word == "--allow-loss") {
+        let cause = "--allow-loss would also accept the losses of later runs; use --replaces";
+        return Err(invalid(cause.to_owned()));
     }
-    Ok(words)
+    let parsed = crate::args::Args::try_parse_from(line);
+    let command = parsed.map_err(|error| invalid(cause_in_one_line(&error)))?.command;
+    Ok(Line { words, command })
 }
 
 /// The first paragraph of the error. The others are the usage and a hint to `--help`.

@@ -1,11 +1,11 @@
 //! Lists the settings of a resource, and checks the names of settings.
 
-use ottla_config::Kind;
 use ottla_config::keys::find_broker;
+use ottla_config::{KeyDef, Kind};
 use serde_json::{Value, json};
 
 use crate::client::Cluster;
-use crate::client::admin::configs::{ConfigEntry, ConfigResource, ConfigType};
+use crate::client::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 
@@ -57,6 +57,17 @@ pub(crate) async fn check_known(
         }
     }
     Ok(())
+}
+
+/// A line of a dry run. It omits a value that may be a secret.
+pub(crate) fn describe_change(change: &AlterConfigOp) -> String {
+    match change {
+        AlterConfigOp::Set(key, _) if find_broker(key).is_some_and(KeyDef::sensitive) => {
+            format!("  set {key}=(secret)\n")
+        }
+        AlterConfigOp::Set(key, value) => format!("  set {key}={value}\n"),
+        AlterConfigOp::Delete(key) => format!("  unset {key}\n"),
+    }
 }
 
 pub(crate) fn row(entry: &ConfigEntry) -> Value {

@@ -1,15 +1,17 @@
-//! Finds what an administrative change would lose, although the user did not name it. The CLI and the console present
-//! these losses, and make the change only with consent.
+//! Finds what an administrative change would lose. The CLI, the console and provisioning present these losses, and
+//! decide by their [kind](LossKind) whether the change needs consent.
 //!
 //! What the user may not read, or a dead broker does not tell, counts as a possible loss. Consent covers that too, so
 //! no plan blocks a repair.
 
+mod expiry;
 mod min_isr;
 mod retention;
 
 use std::time::Duration;
 
 use ottla_metadata::names::DEAD_LETTERS_TOPIC;
+use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_security::Operation;
 
 pub use self::min_isr::stopped_writes;
@@ -29,14 +31,59 @@ pub enum Change<'a> {
     AddPartitions(&'a str),
     /// Deletes topics.
     DeleteTopics(&'a [String]),
+    /// Deletes a user's credentials.
+    RemoveUser {
+        /// The user to remove.
+        user: &'a str,
+        /// The user who makes the change, if that is known.
+        caller: Option<&'a str>,
+    },
+}
+
+/// Something that a change would lose.
+#[derive(Debug, Clone)]
+pub struct Loss {
+    /// A sentence for the user.
+    pub message: String,
+    /// Whether the user has named the loss.
+    pub kind: LossKind,
+    /// What the change replaces, as `KEY=VALUE`. A consent that names it lapses with the change.
+    pub replaced: Option<String>,
+}
+
+/// How far a change itself says what it loses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LossKind {
+    /// The change does not name the loss, so it always needs consent.
+    Unnamed,
+    /// An explicit value deletes records now, or may do so.
+    Due,
+    /// An explicit value only deletes records sooner than before.
+    Later,
+}
+
+impl Loss {
+    /// A loss that always needs consent.
+    pub const fn unnamed(message: String) -> Self {
+        Self { message, kind: LossKind::Unnamed, replaced: None }
+    }
 }
 
 impl Cluster {
-    /// Returns a sentence for each loss that needs consent.
-    pub async fn losses(&self, change: Change<'_>) -> Vec<String> {
+    /// Returns the losses of a change.
+    pub async fn losses(&self, change: Change<'_>) -> Vec<Loss> {
         match change {
             Change::Configure(resource, ops) => retention::losses(self, resource, ops).await,
-            Change::AddPartitions(topic) => Vec::from_iter(self.loss_by_growth(topic).await),
+            Change::AddPartitions(topic) => {
+                let Some(message) = self.loss_by_growth(topic).await else { return Vec::new() };
+                let found = look_up(self.fork().topic_without_waiting(topic)).await;
+                let replaced = found.map(|it| format!("partitions={}", it.partitions.len()));
+                vec![Loss { replaced, ..Loss::unnamed(message) }]
+            }
+            Change::RemoveUser { user, caller } => {
+                let message = format!("you are logged in as {user}, and would lock yourself out");
+                Vec::from_iter((caller == Some(user)).then(|| Loss::unnamed(message)))
+            }
             Change::DeleteTopics(topics) => {
                 let registries = self.known_registry_topics().await;
                 let mut losses = Vec::new();
@@ -44,7 +91,7 @@ impl Cluster {
                     if let Some(state) = state_in(topic, &registries)
                         && self.may_have_records(topic).await
                     {
-                        losses.push(format!("deleting {topic} deletes {state}"));
+                        losses.push(Loss::unnamed(format!("deleting {topic} deletes {state}")));
                     }
                 }
                 losses
@@ -82,14 +129,16 @@ impl Cluster {
 
     /// False only if the topic is missing, or all its leaders report an empty log.
     async fn may_have_records(&self, topic: &str) -> bool {
-        let metadata = match self.fork().topic_without_waiting(topic).await {
-            Ok(metadata) => metadata,
-            Err(failure) => return !failure.is_not_found(),
-        };
-        let extents =
-            self.probe_extents(std::slice::from_ref(&metadata), false, LOOKUP_TIMEOUT).await;
+        match self.fork().topic_without_waiting(topic).await {
+            Ok(metadata) => self.may_any_have_records(&[metadata]).await,
+            Err(failure) => !failure.is_not_found(),
+        }
+    }
+
+    async fn may_any_have_records(&self, topics: &[MetadataResponseTopic]) -> bool {
+        let extents = self.probe_extents(topics, false, LOOKUP_TIMEOUT).await;
         let empty = extents.values().filter(|extent| extent.records() == Some(0));
-        empty.count() < metadata.partitions.len()
+        empty.count() < topics.iter().map(|topic| topic.partitions.len()).sum()
     }
 
     /// Checks the permission first, because a denied request raises a health issue.

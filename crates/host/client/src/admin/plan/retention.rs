@@ -1,8 +1,8 @@
-//! Finds the overrides whose removal lets the brokers delete records that they keep now.
+//! Finds the changes of settings that let the brokers delete records that they keep now.
 
-use super::value_of;
-use crate::Cluster;
+use super::{Loss, LossKind, expiry, look_up, value_of};
 use crate::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
+use crate::{Cluster, topic_names};
 
 /// The config sources of overrides. A higher number has a lower precedence.
 const TOPIC_SOURCE: i8 = 1;
@@ -16,59 +16,75 @@ const TIERING: &str = "remote.storage.enable";
 /// The topic settings that decide which records stay. A broker's default has the prefix `log.`.
 const KEYS: [&str; 3] = [TIME, SIZE, POLICY];
 
+/// The change of one of the [`KEYS`]. A value is `None` if it is unknown.
+struct Step {
+    /// The key of the topic setting.
+    key: &'static str,
+    /// The key that the user changes.
+    name: String,
+    old: Option<String>,
+    new: Option<String>,
+    is_explicit: bool,
+}
+
 pub(super) async fn losses(
     cluster: &Cluster,
     resource: &ConfigResource,
     ops: &[AlterConfigOp],
-) -> Vec<String> {
-    match resource.kind {
+) -> Vec<Loss> {
+    let mut losses = match resource.kind {
         ConfigType::Topic => of_topic(cluster, &resource.name, ops).await,
         ConfigType::Broker => of_brokers(cluster, resource, ops).await,
         _ => Vec::new(),
+    };
+    for loss in &mut losses {
+        loss.message = format!("{resource}: {}", loss.message);
     }
+    losses
 }
 
-async fn of_topic(cluster: &Cluster, topic: &str, ops: &[AlterConfigOp]) -> Vec<String> {
-    let mut removed = Vec::from_iter(KEYS.into_iter().chain([TIERING]));
-    removed.retain(|key| removes(ops, key));
-    if removed.is_empty() {
+async fn of_topic(cluster: &Cluster, topic: &str, ops: &[AlterConfigOp]) -> Vec<Loss> {
+    let mut steps = steps("", ops);
+    let mut ends_tiering = ops.contains(&AlterConfigOp::Delete(TIERING.to_owned()));
+    if steps.is_empty() && !ends_tiering {
         return Vec::new();
     }
-    let mut losses = match cluster.topic_settings(topic).await {
-        Some(settings) => {
-            let is_set = |entry: &ConfigEntry| entry.is_set(ConfigType::Topic);
-            removed.retain(|key| settings.iter().any(|it| it.name == *key && is_set(it)));
-            let brokers = cluster.broker_settings(cluster.nodes.keys().copied().collect()).await;
-            let loss = |key: &&str| topic_loss(key, &settings, brokers.as_deref(), ops);
-            removed.iter().filter_map(loss).collect()
-        }
-        None => Vec::from_iter(removed.iter().map(|key| unknown(key))),
-    };
-    if !losses.is_empty() && !cluster.may_have_records(topic).await {
-        losses.clear();
+    if let Some(settings) = cluster.topic_settings(topic).await {
+        ends_tiering &=
+            value_of(&settings, TIERING).is_some_and(|it| it.eq_ignore_ascii_case("true"));
+        read_topic_values(cluster, &settings, &mut steps).await;
     }
-    losses.into_iter().map(|loss| format!("topic {topic}: {loss}")).collect()
+    steps.retain(Step::may_keep_less);
+    if (steps.is_empty() && !ends_tiering) || !cluster.may_have_records(topic).await {
+        return Vec::new();
+    }
+    let mut losses = Vec::new();
+    for step in steps {
+        losses.push(step.loss(cluster, &[topic.to_owned()]).await);
+    }
+    let tiering = || Loss::unnamed(format!("without {TIERING}, any remote records are deleted"));
+    losses.extend(ends_tiering.then(tiering));
+    losses
 }
 
-fn topic_loss(
-    key: &str,
-    settings: &[ConfigEntry],
-    broker: Option<&[ConfigEntry]>,
-    ops: &[AlterConfigOp],
-) -> Option<String> {
-    let old = value_of(settings, key)?;
-    if key == TIERING {
-        let is_tiered = old.trim().eq_ignore_ascii_case("true");
-        return is_tiered.then(|| format!("without {key}, the remote records are deleted"));
+/// Completes the steps from a topic's settings, and drops those without effect.
+async fn read_topic_values(cluster: &Cluster, settings: &[ConfigEntry], steps: &mut Vec<Step>) {
+    let is_set = |key| settings.iter().any(|it| it.name == key && it.is_set(ConfigType::Topic));
+    steps.retain(|step| step.is_explicit || is_set(step.key));
+    let keeps_policy = steps.iter().all(|step| step.key != POLICY);
+    if keeps_policy && value_of(settings, POLICY).is_some_and(|it| !it.contains("delete")) {
+        steps.clear();
     }
-    let keeps_policy = !ops.iter().any(|op| key_of(op) == POLICY);
-    let never_deletes = value_of(settings, POLICY).is_some_and(|it| !it.contains("delete"));
-    if key != POLICY && keeps_policy && never_deletes {
-        return None;
+    let mut broker = Vec::new();
+    if steps.iter().any(|step| !step.is_explicit) {
+        let ids = cluster.nodes.keys().copied().collect();
+        broker = cluster.broker_settings(ids).await.unwrap_or_default();
     }
-    match broker.and_then(|broker| inherited(broker, key, TOPIC_SOURCE)) {
-        Some(new) => compare(key, old, &new),
-        None => Some(unknown(key)),
+    for step in steps {
+        step.old = value_of(settings, step.key).map(str::to_owned);
+        if !step.is_explicit {
+            step.new = inherited(&broker, step.key, TOPIC_SOURCE);
+        }
     }
 }
 
@@ -76,10 +92,9 @@ async fn of_brokers(
     cluster: &Cluster,
     resource: &ConfigResource,
     ops: &[AlterConfigOp],
-) -> Vec<String> {
-    let removed =
-        Vec::from_iter(KEYS.into_iter().filter(|key| removes(ops, &format!("log.{key}"))));
-    if removed.is_empty() {
+) -> Vec<Loss> {
+    let mut steps = steps("log.", ops);
+    if steps.is_empty() {
         return Vec::new();
     }
     let (source, brokers) = match resource.name.parse() {
@@ -87,15 +102,79 @@ async fn of_brokers(
         Err(_) => (CLUSTER_SOURCE, cluster.nodes.keys().copied().collect()),
     };
     let settings = cluster.broker_settings(brokers).await.unwrap_or_default();
-    let loss = |key: &str| match (
-        inherited(&settings, key, source - 1),
-        inherited(&settings, key, source),
-    ) {
-        (Some(old), Some(new)) => compare(key, &old, &new),
-        _ => Some(unknown(key)),
+    for step in &mut steps {
+        step.old = inherited(&settings, step.key, source - 1);
+        if !step.is_explicit {
+            step.new = inherited(&settings, step.key, source);
+        }
+    }
+    steps.retain(Step::may_keep_less);
+    if steps.is_empty() {
+        return Vec::new();
+    }
+    let mut topics = Vec::new();
+    if let Some(mut all) = look_up(cluster.fork().all_topics()).await {
+        all.retain(|topic| !topic.is_internal);
+        // ACLs may hide topics, so an inherited value needs consent even if the visible ones are empty.
+        if !cluster.may_any_have_records(&all).await {
+            steps.retain(|step| !step.is_explicit);
+        }
+        topics = topic_names(&all);
+    }
+    let mut losses = Vec::new();
+    for step in steps {
+        losses.push(step.loss(cluster, &topics).await);
+    }
+    losses
+}
+
+/// The operations on the [`KEYS`] with this prefix, without the current values.
+fn steps(prefix: &str, ops: &[AlterConfigOp]) -> Vec<Step> {
+    let step = |op: &AlterConfigOp| {
+        let (name, new) = match op {
+            AlterConfigOp::Set(name, value) => (name, Some(value.clone())),
+            AlterConfigOp::Delete(name) => (name, None),
+        };
+        let key = KEYS.into_iter().find(|key| name.strip_prefix(prefix) == Some(*key))?;
+        Some(Step { key, name: name.clone(), old: None, is_explicit: new.is_some(), new })
     };
-    let losses = removed.into_iter().filter_map(loss);
-    losses.map(|loss| format!("the topics that inherit from {resource}: {loss}")).collect()
+    ops.iter().filter_map(step).collect()
+}
+
+impl Step {
+    fn may_keep_less(&self) -> bool {
+        let (Some(old), Some(new)) = (&self.old, &self.new) else { return true };
+        if self.key == POLICY {
+            return ["compact", "delete"].iter().any(|it| new.contains(it) && !old.contains(it));
+        }
+        limit(new) < limit(old)
+    }
+
+    /// Describes the loss in `topics`, some of which may have their own setting.
+    async fn loss(self, cluster: &Cluster, topics: &[String]) -> Loss {
+        let Self { key, name, old, new, is_explicit } = self;
+        let kind = |named| if is_explicit { named } else { LossKind::Unnamed };
+        let (Some(old), Some(new)) = (old, new) else {
+            let message = format!(
+                "the new {name} may delete existing records; finding that out needs a running broker, and \
+                 DescribeConfigs on the topic and the cluster"
+            );
+            return Loss { message, kind: kind(LossKind::Later), replaced: None };
+        };
+        let origin = if is_explicit { "" } else { "the inherited " };
+        let mut message = format!(
+            "{name} would change from {old} to {origin}{new}, which can delete existing records"
+        );
+        let replaced = Some(format!("{name}={old}"));
+        if key == TIME {
+            let retention_ms = new.trim().parse().unwrap_or(i64::MAX);
+            let Some(expired) = expiry::describe(cluster, topics, retention_ms).await else {
+                return Loss { message, kind: kind(LossKind::Later), replaced };
+            };
+            message = format!("{message}: {expired}");
+        }
+        Loss { message, kind: kind(LossKind::Due), replaced }
+    }
 }
 
 /// The value of a topic setting that a broker's sources below `source` supply.
@@ -117,36 +196,7 @@ fn inherited(broker: &[ConfigEntry], key: &str, source: i8) -> Option<String> {
         .or_else(|| in_millis("log.retention.hours", 3_600_000))
 }
 
-/// Describes the loss if the `new` value keeps less than the `old` one.
-fn compare(key: &str, old: &str, new: &str) -> Option<String> {
-    let keeps_less = if key == POLICY {
-        ["compact", "delete"].iter().any(|word| new.contains(word) && !old.contains(word))
-    } else {
-        limit(new) < limit(old)
-    };
-    keeps_less.then(|| {
-        format!("{key} would change from {old} to the inherited {new}, which can delete existing records")
-    })
-}
-
 /// A negative limit is unlimited.
 fn limit(text: &str) -> u64 {
     text.trim().parse().unwrap_or(u64::MAX)
-}
-
-fn unknown(key: &str) -> String {
-    format!(
-        "the inherited {key} may delete existing records; reading it needs a running broker, and DescribeConfigs on \
-         the topic and the cluster"
-    )
-}
-
-fn removes(ops: &[AlterConfigOp], key: &str) -> bool {
-    ops.iter().any(|op| matches!(op, AlterConfigOp::Delete(removed) if removed == key))
-}
-
-fn key_of(op: &AlterConfigOp) -> &str {
-    match op {
-        AlterConfigOp::Set(key, _) | AlterConfigOp::Delete(key) => key,
-    }
 }

@@ -11,7 +11,7 @@ use ottla_protocol::ids::BrokerId;
 use ottla_security::{Operation, Resource};
 use serde::Deserialize;
 
-use super::{Context, Handled, check_consent, check_length, check_required, rejection, topics};
+use super::{Context, Handled, check_length, check_required, rejection, topics};
 use crate::admin_api::{Changed, Config, ConfigSetting};
 use crate::audit::Change;
 use crate::error::ApiError;
@@ -97,7 +97,8 @@ pub(super) async fn get(ctx: Context<'_>, scope: Scope<'_>) -> Handled<Config> {
         Vec::new()
     };
     if matches!(scope, Scope::Broker(id) if !image.is_alive(BrokerId(id))) {
-        return Ok(Config { settings: stored_settings(&image, scope), brokers, is_down: true });
+        let settings = stored_settings(&image, scope);
+        return Ok(Config { settings, brokers, is_down: true, topic_id: None });
     }
     let entries = ctx.kafka().await?.describe_config(&scope.resource(), true).await;
     let entries = entries.map_err(rejection)?.into_iter();
@@ -110,7 +111,11 @@ pub(super) async fn get(ctx: Context<'_>, scope: Scope<'_>) -> Handled<Config> {
     if scope == Scope::Cluster {
         add_unset_defaults(&mut settings);
     }
-    Ok(Config { settings, brokers, is_down: false })
+    let topic_id = match scope {
+        Scope::Topic(name) => image.topic(name).map(|topic| topic.id.to_string()),
+        Scope::Broker(_) | Scope::Cluster => None,
+    };
+    Ok(Config { settings, brokers, is_down: false, topic_id })
 }
 
 pub(super) async fn alter(ctx: Context<'_>, scope: Scope<'_>) -> Handled<Changed> {
@@ -140,8 +145,10 @@ pub(super) async fn alter(ctx: Context<'_>, scope: Scope<'_>) -> Handled<Changed
             }
         }
         let mut losses = kafka.losses(plan::Change::Configure(&resource, &ops)).await;
-        losses.extend(plan::stopped_writes(&mut kafka, &resource, &ops).await?);
-        check_consent(&losses, body.allow_loss)?;
+        losses.extend(
+            plan::stopped_writes(&mut kafka, &resource, &ops).await?.map(plan::Loss::unnamed),
+        );
+        ctx.check_consent(&losses, body.allow_loss)?;
         // Brokers accept no forwarded change from another console, and the broker may be down.
         if let Scope::Broker(id) = scope
             && id != ctx.console.cluster.broker.node_id().0

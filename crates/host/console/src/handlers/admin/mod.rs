@@ -17,6 +17,7 @@ mod users;
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use ottla_client::admin::plan::{Loss, LossKind};
 use ottla_client::failure::Failure;
 use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
@@ -94,6 +95,9 @@ impl Context<'_> {
         work: impl Future<Output = Handled<String>>,
     ) -> Handled<Changed> {
         let explained = async {
+            if let Resource::Topic(name) = needs.1 {
+                self.check_topic_id(name)?;
+            }
             work.await.map_err(|error| match self.check(needs.0, needs.1) {
                 Err(denial) if error.status == StatusCode::FORBIDDEN => denial,
                 _ => error,
@@ -101,6 +105,35 @@ impl Context<'_> {
         };
         let message = self.change(Action::Administer(&change), explained).await?;
         Ok(Changed { message })
+    }
+
+    /// Fails if a change has an unnamed loss, unless the request accepts it. With the parameter `review`, that also holds
+    /// for records that an explicit value deletes at once. The page recognizes the status, and asks the user.
+    fn check_consent(&self, losses: &[Loss], allow_loss: bool) -> Handled<()> {
+        let is_reviewed = self.request.flag("review")? == Some(true);
+        let needs_consent = |loss: &&Loss| {
+            loss.kind == LossKind::Unnamed || (is_reviewed && loss.kind == LossKind::Due)
+        };
+        let losses =
+            Vec::from_iter(losses.iter().filter(needs_consent).map(|it| it.message.as_str()));
+        if allow_loss || losses.is_empty() {
+            return Ok(());
+        }
+        let message =
+            format!("nothing was changed: {}; to accept that, set allow_loss", losses.join("; "));
+        Err(ApiError::new(StatusCode::PRECONDITION_REQUIRED, message))
+    }
+
+    /// Fails if the parameter `topic_id` names an earlier topic of this name, as a form that stayed open does.
+    fn check_topic_id(&self, name: &str) -> Handled<()> {
+        let Some(expected) = self.request.param("topic_id") else { return Ok(()) };
+        let image = self.console.cluster.broker.image();
+        let current = image.topic(name).filter(|_| self.may_describe_topic(name));
+        if current.is_none_or(|topic| topic.id.to_string() == expected) {
+            return Ok(());
+        }
+        let message = format!("topic {name} was deleted and created again; reload the page");
+        Err(ApiError::new(StatusCode::CONFLICT, message))
     }
 
     /// Waits briefly for a committed change to reach this node, so that the caller's next request shows it.
@@ -111,16 +144,6 @@ impl Context<'_> {
             tokio::time::sleep(METADATA_POLL).await;
         }
     }
-}
-
-/// Fails if a change has losses, unless the request accepts them. The page recognizes the status, and asks the user.
-fn check_consent(losses: &[String], allow_loss: bool) -> Handled<()> {
-    if allow_loss || losses.is_empty() {
-        return Ok(());
-    }
-    let losses = losses.join("; ");
-    let message = format!("nothing was changed: {losses}; to accept that, set allow_loss");
-    Err(ApiError::new(StatusCode::PRECONDITION_REQUIRED, message))
 }
 
 /// Fails unless the `confirm` field repeats `name`.

@@ -10,7 +10,7 @@ use ottla_metadata::names::METADATA_TOPIC;
 use ottla_security::{Operation, Resource};
 use serde::Deserialize;
 
-use super::{Context, Handled, check_confirmed, check_consent, configs, rejection};
+use super::{Context, Handled, check_confirmed, configs, rejection};
 use crate::admin_api::Changed;
 use crate::audit::Change;
 use crate::error::ApiError;
@@ -99,7 +99,10 @@ pub(super) async fn delete(ctx: Context<'_>, name: &str) -> Handled<Changed> {
         check_changeable(name)?;
         check_confirmed(body.confirm.as_deref(), name)?;
         let (mut kafka, names) = (ctx.kafka().await?, [name.to_owned()]);
-        check_consent(&kafka.losses(plan::Change::DeleteTopics(&names)).await, body.allow_loss)?;
+        ctx.check_consent(
+            &kafka.losses(plan::Change::DeleteTopics(&names)).await,
+            body.allow_loss,
+        )?;
         let mut results = kafka.delete_topics(&names).await?;
         let missing = || Failure::Failed(format!("the controller returned no result for {name}"));
         let (_, result) = results.pop().ok_or_else(missing)?;
@@ -125,7 +128,7 @@ pub(super) async fn grow(ctx: Context<'_>, name: &str) -> Handled<Changed> {
         check_positive("count", Some(count))?;
         let mut kafka = ctx.kafka().await?;
         kafka.validate_partitions(name, count).await.map_err(rejection)?;
-        check_consent(&kafka.losses(plan::Change::AddPartitions(name)).await, allow_loss)?;
+        ctx.check_consent(&kafka.losses(plan::Change::AddPartitions(name)).await, allow_loss)?;
         kafka.create_partitions(name, count, None).await.map_err(rejection)?;
         let wanted = usize::try_from(count).unwrap_or(0);
         ctx.await_metadata(|image| image.topic(name).is_none_or(|t| t.partition_count() >= wanted))

@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use ottla_client::Cluster as Kafka;
 use ottla_client::admin::credentials::UserCredentials;
 use ottla_client::admin::users::{ITERATIONS, upsertion};
-use ottla_client::admin::validate;
+use ottla_client::admin::{plan, validate};
 use ottla_metadata::Image;
 use ottla_security::sasl::{Hash, Mechanism};
 use ottla_security::{Operation, Resource, Secret};
@@ -39,6 +39,7 @@ struct Credentials {
 struct Deletion {
     name: String,
     confirm: Option<String>,
+    allow_loss: bool,
 }
 
 /// The new password for a mechanism; `None` deletes its credential.
@@ -131,6 +132,9 @@ pub(super) async fn delete(ctx: Context<'_>) -> Handled<Changed> {
         if let Some(risk) = before.removal_risk() {
             return Err(ApiError::new(StatusCode::CONFLICT, risk));
         }
+        let caller = ctx.caller.identity.principal.strip_prefix("User:");
+        let losses = kafka.losses(plan::Change::RemoveUser { user: name, caller }).await;
+        ctx.check_consent(&losses, body.allow_loss)?;
         apply(ctx, &mut kafka, name, &steps).await?;
         let message =
             format!("Deleted user {name}. Its SCRAM connections close, and its ACLs are kept.");

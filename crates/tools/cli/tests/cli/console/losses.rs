@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::Node;
-use super::administration::{acl, log_in, secured, with};
+use super::administration::{Session, acl, log_in, secured, with};
 
 /// Topics and their settings. All but `empty` get a record.
 const TOPICS: [(&str, &str); 8] = [
@@ -137,4 +137,124 @@ fn the_console_reads_units_as_the_cli_does() {
     let quota = json!({"entity": {"user": "bob"}, "values": {"producer_byte_rate": "10MiB"}});
     root.ok("POST quotas", &quota);
     assert_eq!(root.get("quotas")["rows"][0]["values"]["producer_byte_rate"], 10_485_760.0);
+}
+
+/// Creates the topic `old` with three records of 40 days ago and a new one, of which the group `late` has read none.
+fn with_old_records(node: &Node) {
+    node.ok(&["topic", "create", "old", "-c", "retention.ms=-1"]);
+    let time = ottla_client::now_millis() - 40 * 86_400_000;
+    let lines = format!("{}\n", json!({"value": "v", "timestamp": time})).repeat(3);
+    assert_eq!(node.run(&["topic", "produce", "old", "-i", "json"], &lines).code, 0);
+    node.ok(&["topic", "produce", "old", "new"]);
+    node.ok(&["group", "reset", "late", "--topic", "old", "--to", "earliest", "--execute"]);
+    node.ok(&["group", "reset", "early", "--topic", "old", "--to", "3", "--execute"]);
+}
+
+const EXPIRED: &str =
+    "up to 3 record(s) would expire at once, and these groups have not read them all: late";
+
+#[test]
+fn an_explicit_retention_needs_no_consent_but_says_what_it_deletes() {
+    let node = secured("named-losses", &[]);
+    with_old_records(&node);
+    let (root, body) = (log_in(&node, "root"), json!({"set": {"retention.ms": "30d"}}));
+    root.fails("POST topics/old/config?review=true", &body, 428, EXPIRED);
+    let dry_run = node.run(&["config", "set", "topic", "old", "retention.ms=30d", "--dry-run"], "");
+    assert!(dry_run.code == 0 && dry_run.err.contains(EXPIRED), "{}", dry_run.err);
+    assert_eq!(root.setting("topics/old/config", "retention.ms")["value"], "-1");
+    root.ok("POST topics/old/config?review=true", &json!({"set": {"retention.ms": "50d"}}));
+    root.ok("POST topics/old/config", &body);
+}
+
+#[test]
+fn provisioning_needs_a_consent_that_lapses() {
+    let node = Node::start("provisioned", &[]);
+    with_old_records(&node);
+    let provision = |lines: &[&str]| {
+        let lines =
+            Vec::from_iter(lines.iter().map(|it| json!(Vec::from_iter(it.split(' '))).to_string()));
+        let words = ["container", "provision"].into_iter().chain(lines.iter().map(String::as_str));
+        node.run(&Vec::from_iter(words), "")
+    };
+    let (create, lower) =
+        ("topic create new --if-not-exists", "topic alter old -c retention.ms=50d");
+    let stopped = provision(&[create, "topic alter new -c retention.ms=1d", lower]);
+    assert!(
+        stopped.code == 1 && stopped.err.contains("--replaces retention.ms=-1"),
+        "{}",
+        stopped.err
+    );
+    assert!(!node.ok(&["topic", "list"]).contains("new"), "a command ran before the check");
+    assert_eq!(provision(&[&format!("{lower} --allow-loss")]).code, 2);
+    assert_eq!(provision(&["config set broker default log.retention.ms=1d"]).code, 1);
+
+    let accepted = format!("{lower} --replaces retention.ms=-1");
+    for _ in 0..2 {
+        let done = provision(&[create, "topic alter new -c retention.ms=1d", &accepted]);
+        assert_eq!(done.code, 0, "{}", done.err);
+    }
+    node.ok(&[
+        "topic",
+        "alter",
+        "old",
+        "-c",
+        "retention.ms=90d",
+        "-c",
+        "cleanup.policy=compact,delete",
+    ]);
+    assert!(provision(&[&accepted]).err.contains("--replaces retention.ms=7776000000"));
+    assert!(provision(&["topic alter old -p 2"]).err.contains("--replaces partitions=1"));
+    assert_eq!(provision(&["topic alter old -p 2 --replaces partitions=1"]).code, 0);
+}
+
+#[test]
+fn a_stale_form_changes_no_recreated_topic_and_nobody_locks_themselves_out_unasked() {
+    let node = secured("stale-forms", &[]);
+    let root = log_in(&node, "root");
+    let id = |root: &Session<'_>| {
+        root.get("topics/orders/config")["topic_id"].as_str().unwrap().to_owned()
+    };
+    let (stale, confirmed) = (id(&root), json!({"confirm": "orders"}));
+    node.ok(&["topic", "delete", "orders"]);
+    node.ok(&["topic", "create", "orders"]);
+    for (request, body) in [
+        ("DELETE topics/orders", &confirmed),
+        ("POST topics/orders/purge", &confirmed),
+        ("POST topics/orders/partitions", &json!({"count": 2})),
+        ("POST topics/orders/config", &json!({"reset": ["segment.ms"]})),
+    ] {
+        root.fails(&format!("{request}?topic_id={stale}"), body, 409, "created again");
+    }
+    root.ok(&format!("DELETE topics/orders?topic_id={}", id(&root)), &confirmed);
+    root.fails(
+        "DELETE users",
+        &json!({"name": "root", "confirm": "root"}),
+        428,
+        "lock yourself out",
+    );
+}
+
+#[test]
+fn a_dry_run_changes_no_setting_quota_user_or_acl() {
+    let node = secured("dry-runs", &[]);
+    let run = |line: &str| node.ok(&Vec::from_iter(line.split(' ')));
+    run("quota set --user alice producer_byte_rate=1MiB");
+    run("acl add alice read topic orders");
+    run("config set topic orders segment.ms=1d");
+    let state = || ["quota list", "acl list", "user list", "config list topic orders"].map(run);
+    let before = state();
+    for line in [
+        "config set topic orders segment.ms=2d",
+        "config unset topic orders segment.ms",
+        "quota set --user bob producer_byte_rate=1MiB",
+        "quota unset --user alice producer_byte_rate",
+        "user add bob",
+        "user remove alice",
+        "acl add bob read topic orders",
+        "acl remove alice read topic orders",
+        "acl remove alice",
+    ] {
+        run(&format!("{line} --dry-run"));
+    }
+    assert_eq!(state(), before);
 }

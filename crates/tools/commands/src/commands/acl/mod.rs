@@ -81,6 +81,9 @@ struct AddArgs {
     subject: ResourceArgs,
     #[command(flatten)]
     how: HostAndPermission,
+    /// Check the ACL without adding it
+    #[arg(long)]
+    dry_run: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -104,6 +107,9 @@ struct RemoveArgs {
     operations: Option<String>,
     #[command(flatten)]
     subject: syntax::OptionalResourceArgs,
+    /// Only show what would be removed
+    #[arg(long, conflicts_with = "execute")]
+    dry_run: bool,
     #[command(flatten)]
     how: HostAndPermission,
 }
@@ -162,7 +168,12 @@ fn show(acls: &[Acl], out: &mut Out) -> Outcome {
 async fn add(rule: &AddArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let (host, permission) = (&rule.how.host, rule.how.permission());
     let acls = syntax::new_acls(&rule.user, &rule.operations, &rule.subject, host, permission)?;
-    cluster.create_acls(&acls).await?;
+    if rule.dry_run {
+        cluster.require_on_cluster(ottla_security::Operation::Alter).await?;
+        print_error("ottla: this is a dry run, which adds nothing");
+    } else {
+        cluster.create_acls(&acls).await?;
+    }
     if let Some(warning) = acls.iter().find_map(acl_check::warning) {
         print_error(format_args!("warning: the ACL may never match: {warning}"));
     }
@@ -183,7 +194,7 @@ async fn remove_selected(
         let operations = syntax::parse_any_operations(operations, subject.kind)?;
         let permission = rule.how.permission();
         let acls = syntax::acls(&rule.user, operations, &subject, &rule.how.host, permission)?;
-        return remove(&acls, cluster, out).await;
+        return remove(&acls, rule.dry_run, cluster, out).await;
     }
     if rule.how.deny || rule.how.host != "*" {
         return Err(Failure::Usage(
@@ -193,9 +204,17 @@ async fn remove_selected(
     remove_all(&rule.user, execute, cluster, out).await
 }
 
-async fn remove(acls: &[Acl], cluster: &mut Cluster, out: &mut Out) -> Outcome {
+async fn remove(acls: &[Acl], dry_run: bool, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let filters: Vec<_> = acls.iter().map(exact_filter).collect();
-    let gone = cluster.delete_acls(&filters).await?;
+    let mut gone = Vec::new();
+    if dry_run {
+        cluster.require_on_cluster(ottla_security::Operation::Alter).await?;
+        for filter in &filters {
+            gone.extend(cluster.describe_acls(filter).await?);
+        }
+    } else {
+        gone = cluster.delete_acls(&filters).await?;
+    }
     if gone.is_empty() {
         let rules: Vec<_> = acls.iter().map(syntax::describe_acl).collect();
         return Err(Failure::NotFound(format!(
@@ -204,7 +223,10 @@ async fn remove(acls: &[Acl], cluster: &mut Cluster, out: &mut Out) -> Outcome {
         )));
     }
     let descriptions: Vec<_> = gone.iter().map(syntax::describe_acl).collect();
-    out.report(&json!(descriptions), || format!("Removed: {}", descriptions.join("\nRemoved: ")))
+    let label = if dry_run { "Would remove: " } else { "Removed: " };
+    out.report(&json!(descriptions), || {
+        format!("{label}{}", descriptions.join(&format!("\n{label}")))
+    })
 }
 
 async fn remove_all(user: &str, execute: bool, cluster: &mut Cluster, out: &mut Out) -> Outcome {

@@ -10,8 +10,8 @@ use crate::client_properties::invalid_value;
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::input::key_value;
 use crate::io::output::Out;
-use crate::shared::consent::{Consent, check_min_isr};
-use crate::shared::settings::check_known;
+use crate::shared::consent::{Consent, LapsingConsent, check_min_isr};
+use crate::shared::settings::{check_known, describe_change};
 
 pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic alter orders -p 24
@@ -39,40 +39,73 @@ pub(crate) struct Args {
     allow_below_min_isr: bool,
     #[command(flatten)]
     consent: Consent,
+    #[command(flatten)]
+    lapsing: LapsingConsent,
     /// Validate the changes without applying them
     #[arg(long)]
     dry_run: bool,
 }
 
+/// What the arguments ask for.
+struct Wanted {
+    partitions: Option<i32>,
+    changes: Vec<AlterConfigOp>,
+    resource: ConfigResource,
+}
+
+impl Args {
+    fn wanted(&self) -> Outcome<Wanted> {
+        let (mut configs, mut partitions) = (super::split_configs(&self.configs)?, self.partitions);
+        // Confluent's CLI takes the partition count as a setting.
+        for (key, value) in configs.extract_if(.., |(key, _)| key == "num.partitions") {
+            let count = value.parse().map_err(|_| invalid_value(&key, &value, "an integer"))?;
+            partitions = agreed("--partitions and num.partitions", partitions, Some(count))?;
+        }
+        let set = configs.into_iter().map(|(key, value)| AlterConfigOp::Set(key, value));
+        let unset = self.unset.iter().map(|key| AlterConfigOp::Delete(key.clone()));
+        let changes: Vec<AlterConfigOp> = set.chain(unset).collect();
+        if partitions.is_none() && changes.is_empty() {
+            return Err(Failure::Usage(
+                "nothing to change; specify --partitions, --config or --unset".into(),
+            ));
+        }
+        Ok(Wanted { partitions, changes, resource: ConfigResource::topic(&self.topic) })
+    }
+
+    /// Describes the losses that keep provisioning from running this command.
+    pub(super) async fn unattended_losses(&self, cluster: &mut Cluster) -> Outcome<Vec<String>> {
+        let wanted = self.wanted()?;
+        let current = match cluster.topic_without_waiting(&self.topic).await {
+            // An earlier line may create the topic.
+            Err(failure) if failure.is_not_found() => return Ok(Vec::new()),
+            topic => topic?.partitions.len(),
+        };
+        Ok(self.lapsing.uncovered(cluster, &wanted.plan(current)).await)
+    }
+}
+
+impl Wanted {
+    fn plan(&self, current: usize) -> Vec<Change<'_>> {
+        let mut plan = vec![Change::Configure(&self.resource, &self.changes)];
+        if self.partitions.and_then(|count| usize::try_from(count).ok()) > Some(current) {
+            plan.push(Change::AddPartitions(&self.resource.name));
+        }
+        plan
+    }
+}
+
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let (mut configs, mut partitions) = (super::split_configs(&args.configs)?, args.partitions);
-    // Confluent's CLI takes the partition count as a setting.
-    for (key, value) in configs.extract_if(.., |(key, _)| key == "num.partitions") {
-        let count = value.parse().map_err(|_| invalid_value(&key, &value, "an integer"))?;
-        partitions = agreed("--partitions and num.partitions", partitions, Some(count))?;
-    }
-    let set = configs.into_iter().map(|(key, value)| AlterConfigOp::Set(key, value));
-    let unset = args.unset.iter().map(|key| AlterConfigOp::Delete(key.clone()));
-    let changes: Vec<AlterConfigOp> = set.chain(unset).collect();
-    if partitions.is_none() && changes.is_empty() {
-        return Err(Failure::Usage(
-            "nothing to change; specify --partitions, --config or --unset".into(),
-        ));
-    }
+    let wanted = args.wanted()?;
+    let Wanted { partitions, changes, resource } = &wanted;
     let current = cluster.topic_without_waiting(&args.topic).await?.partitions.len();
     let growth = partitions.filter(|count| usize::try_from(*count) != Ok(current));
-    let resource = ConfigResource::topic(&args.topic);
-    check_known(&resource, &args.unset, cluster).await?;
+    check_known(resource, &args.unset, cluster).await?;
     if !args.allow_below_min_isr {
-        check_min_isr(cluster, &resource, &changes).await?;
+        check_min_isr(cluster, resource, changes).await?;
     }
-    let mut planned = vec![Change::Configure(&resource, &changes)];
-    if growth.is_some_and(|count| usize::try_from(count).is_ok_and(|count| count > current)) {
-        planned.push(Change::AddPartitions(&args.topic));
-    }
-    args.consent.check(cluster, &planned).await?;
+    args.consent.check_with(&args.lapsing, cluster, &wanted.plan(current)).await?;
     if !changes.is_empty() && (args.dry_run || growth.is_some()) {
-        cluster.validate_config_changes(&resource, &changes).await?;
+        cluster.validate_config_changes(resource, changes).await?;
     }
     match growth {
         Some(count) if args.dry_run => cluster.validate_partitions(&args.topic, count).await?,
@@ -81,7 +114,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         None => {}
     }
     if !changes.is_empty() && !args.dry_run {
-        cluster.incremental_alter_configs(&resource, &changes).await.inspect_err(|_| {
+        cluster.incremental_alter_configs(resource, changes).await.inspect_err(|_| {
             if let Some(count) = growth {
                 print_error(format_args!(
                     "ottla: {resource} now has {count} partitions; repeat the command to apply the settings"
@@ -98,7 +131,8 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     out.report(&value, || {
         if args.dry_run {
             let growth = growth.map(|count| format!("  partitions: {current} -> {count}\n"));
-            let lines: String = growth.into_iter().chain(changes.iter().map(describe)).collect();
+            let lines: String =
+                growth.into_iter().chain(changes.iter().map(describe_change)).collect();
             if lines.is_empty() {
                 format!("Topic {} would not change.", args.topic)
             } else {
@@ -108,11 +142,4 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             format!("Topic {} altered.", args.topic)
         }
     })
-}
-
-fn describe(change: &AlterConfigOp) -> String {
-    match change {
-        AlterConfigOp::Set(key, value) => format!("  set {key}={value}\n"),
-        AlterConfigOp::Delete(key) => format!("  unset {key}\n"),
-    }
 }

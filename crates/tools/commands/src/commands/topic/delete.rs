@@ -13,7 +13,7 @@ use crate::client::{Cluster, topic_names, topic_not_found};
 use crate::failure::{Failure, Outcome, check, failed};
 use crate::io::output::Out;
 use crate::pattern::Pattern;
-use crate::shared::consent::Consent;
+use crate::shared::consent::{self, Consent};
 use crate::shared::messages::warn;
 use crate::shared::problems::{all_checked, first_failure};
 use crate::shared::{dry_run, optional};
@@ -58,6 +58,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         super::tiering::protect_metadata(cluster, topic, "delete").await?;
     }
     args.consent.check(cluster, &[Change::DeleteTopics(&topics)]).await?;
+    warn(&format!("connected to {}", consent::name(cluster)));
     if args.dry_run || (args.matching.is_some() && !args.execute) {
         return preview(args, &topics, cluster, out).await;
     }

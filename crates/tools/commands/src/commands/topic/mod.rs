@@ -20,12 +20,13 @@ mod trim_prefix;
 use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 
+use crate::client::Cluster;
 use crate::client::TopicPartition;
 use crate::client::admin::configs::ConfigResource;
 use crate::client::admin::extents::{Extent, Extents};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
-use crate::runtime::with_connection;
+use crate::runtime::{block_on, with_connection};
 use crate::shared::common::Common;
 use crate::shared::settings::{self, Listing};
 use crate::shared::units::plain_value;
@@ -88,6 +89,15 @@ enum Configuration {
         /// Topic name
         topic: String,
     },
+}
+
+impl TopicArgs {
+    /// Describes the losses that keep provisioning from running this command.
+    pub(crate) fn unattended_losses(&self) -> Outcome<Vec<String>> {
+        let Command::Alter(alter) = &self.command else { return Ok(Vec::new()) };
+        let target = self.common.target()?;
+        block_on(async { alter.unattended_losses(&mut Cluster::connect(target).await?).await })?
+    }
 }
 
 pub(crate) fn run(args: TopicArgs) -> Outcome {

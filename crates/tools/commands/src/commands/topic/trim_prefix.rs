@@ -10,7 +10,9 @@ use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, check, failed};
 use crate::io::output::Out;
+use crate::shared::consent;
 use crate::shared::dry_run;
+use crate::shared::messages::warn;
 use crate::shared::problems::first_failure;
 
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -90,6 +92,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         let start = starts.get(&partition).copied().unwrap_or(0);
         targets.insert(partition, offset.max(start));
     }
+    warn(&format!("connected to {}", consent::name(cluster)));
     let results = if args.execute {
         cluster.delete_records(&targets).await?
     } else {
