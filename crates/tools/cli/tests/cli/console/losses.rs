@@ -142,7 +142,7 @@ fn the_console_reads_units_as_the_cli_does() {
 /// Creates the topic `old` with three records of 40 days ago and a new one, of which the group `late` has read none.
 fn with_old_records(node: &Node) {
     node.ok(&["topic", "create", "old", "-c", "retention.ms=-1"]);
-    let time = ottla_client::now_millis() - 40 * 86_400_000;
+    let time = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() - 40 * 86_400_000;
     let lines = format!("{}\n", json!({"value": "v", "timestamp": time})).repeat(3);
     assert_eq!(node.run(&["topic", "produce", "old", "-i", "json"], &lines).code, 0);
     node.ok(&["topic", "produce", "old", "new"]);
