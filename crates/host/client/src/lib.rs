@@ -10,6 +10,7 @@
 #![allow(clippy::disallowed_methods, reason = "a client reads clocks and files")]
 
 pub mod admin;
+pub mod advice;
 pub mod auth;
 pub mod backoff;
 mod cluster;

@@ -45,7 +45,13 @@ impl Request {
             return messages::PARAMETERS;
         }
         if !self.is_read() {
-            return &[];
+            let path: Vec<&str> = self.path.iter().map(String::as_str).collect();
+            return match path[..] {
+                ["topics", _] | ["topics", _, "partitions" | "purge"] => &["topic_id"],
+                ["topics", _, "config"] => &["topic_id", "review"],
+                ["brokers", _, "config"] => &["review"],
+                _ => &[],
+            };
         }
         match &self.path[..] {
             [list] if list == "topics" => &["from", "limit", "search", "sort", "internal"],
