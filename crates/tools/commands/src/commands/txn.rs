@@ -69,6 +69,9 @@ enum Command {
         /// First offset of the transaction, as shown by `ottla txn list --hanging`
         #[arg(long, value_name = "OFFSET")]
         start_offset: i64,
+        /// Check that the transaction hangs, without aborting it
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 
@@ -78,8 +81,8 @@ pub(crate) fn run(args: TxnArgs) -> Outcome {
         Command::List { state, .. } => list(state, cluster, out).await,
         Command::Describe { ids } => describe(&ids, cluster, out).await,
         Command::Producers { topics } => producers(&topics, cluster, out).await,
-        Command::Abort { partition, start_offset } => {
-            abort(&partition, start_offset, cluster, out).await
+        Command::Abort { partition, start_offset, dry_run } => {
+            abort(&partition, start_offset, dry_run, cluster, out).await
         }
     })
 }
@@ -216,6 +219,7 @@ async fn hanging(topics: &[String], cluster: &mut Cluster, out: &mut Out) -> Out
 async fn abort(
     scope: &TopicScope,
     start_offset: i64,
+    dry_run: bool,
     cluster: &mut Cluster,
     out: &mut Out,
 ) -> Outcome {
@@ -242,14 +246,17 @@ async fn abort(
             found.transaction.as_ref().and_then(until).unwrap_or_default()
         )));
     }
-    cluster.abort_transaction(found).await?;
+    if !dry_run {
+        cluster.abort_transaction(found).await?;
+    }
     let producer = found.producer.producer_id;
     let value = json!({
         "topic": partition.topic,
         "partition": partition.partition,
         "producer_id": producer,
         "start_offset": start_offset,
-        "aborted": show_millis(now_millis()),
+        "aborted": (!dry_run).then(|| show_millis(now_millis())),
     });
-    out.report(&value, || format!("Aborted the transaction of producer {producer} in {partition}."))
+    let verb = if dry_run { "Would abort" } else { "Aborted" };
+    out.report(&value, || format!("{verb} the transaction of producer {producer} in {partition}."))
 }
