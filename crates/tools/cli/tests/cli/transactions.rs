@@ -52,6 +52,7 @@ fn a_transaction_that_no_coordinator_knows_is_found_and_aborted() {
         (4, true),
         "{error}"
     );
+    ok(&format!("txn abort {topic}:0 --start-offset 0 --dry-run"));
     ok(&format!("txn abort {topic}:0 --start-offset 0"));
     assert_eq!(json(&format!("txn list --hanging -t {topic}")), json!([]));
     ok(&format!("topic produce {topic} free"));
