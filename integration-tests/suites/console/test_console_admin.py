@@ -536,4 +536,4 @@ def test_a_share_groups_dead_letter_leads_to_its_original(node, browser):
     assert "produce the original again instead" in browser.first("dialog[open] .notice.bad").text
     browser.press("Cancel")
     browser.click("Show the original, offset 2 of orders-0")
-    assert browser.driver.current_url.endswith("#/topics/orders/messages?from=offset&at=2&partition=0")
+    assert browser.driver.current_url.endswith("#/topics/orders/messages?from=offset&at=2&partition=0&isolation=uncommitted")

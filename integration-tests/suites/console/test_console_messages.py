@@ -343,13 +343,47 @@ def test_a_search_covers_transactions_deleted_records_large_batches_and_many_par
     write(node, "mixed", [{"value": "turn 4", "partition": 5, "timestamp": 10**12 + 605}])
     want = [605, *(n for n in range(599, -1, -1) if n // 150 != 2)]
     until("every committed record once", lambda: want == [
-        record["timestamp"] - 10**12 for record in search_backward(node, "mixed", search="turn", isolation="committed", limit=70)])
+        record["timestamp"] - 10**12 for record in search_backward(node, "mixed", search="turn", limit=70)])
     admin = AdminClient({"bootstrap.servers": node.address})
     for deleted in admin.delete_records([TopicPartition("mixed", 5, 3)]).values():
         deleted.result(30)
-    assert [record["offset"] for record in search_backward(node, "mixed", partition=5, limit=1)] == [8, 6, 4]
+    assert [record["offset"] for record in search_backward(node, "mixed", partition=5, limit=1, isolation="uncommitted")] == [8, 6, 4]
     assert "expected the `older` value" in request(node, "mixed", 400, before="0:1")["error"]
     assert "expected one of auto" in request(node, "mixed", 400, key_decoder="morse")["error"]
+
+
+def test_only_committed_records_are_shown_by_default_or_produced_again(node, browser):
+    create(node, "ledger")
+    producer = Producer({"bootstrap.servers": node.address, "transactional.id": "ledger"})
+    producer.init_transactions(30)
+    for value, end in [("kept", producer.commit_transaction), ("undone", producer.abort_transaction), ("pending", None)]:
+        producer.begin_transaction()
+        producer.produce("ledger", value)
+        producer.flush(30)
+        if end:
+            end(30)
+    open_topic(browser, node, "ledger", "1 offset(s) from 0:4 on")
+    assert [row[3] for row in rows(browser)] == ["kept"]
+    assert download(browser, "Download JSON lines").name.endswith("-partial.jsonl")
+    choose(browser, "isolation", "uncommitted")
+    browser.wait_for("3 shown")
+    assert [row[3] for row in rows(browser)] == ["unstablepending", "abortedundone", "kept"]
+    browser.find(".record summary")[1].click()
+    browser.wait_for("It cannot be produced again.")
+    assert "Produce again…" not in browser.text()
+    assert browser.complaints() == []
+    with closing(http.client.HTTPConnection("127.0.0.1", node.admin_port, timeout=30)) as connection:
+        def post(path, body, headers):
+            connection.request("POST", f"/api/v1/{path}", json.dumps(body), headers)
+            response = connection.getresponse()
+            return response, response.read().decode()
+
+        session, _ = post("session", {"token": re.search(r"#token=(\w+)", node.log.read_text())[1]}, {})
+        cookie = {"Cookie": session.headers["Set-Cookie"].split(";")[0]}
+        for offset, status, text in [(2, 409, "aborted transaction"), (4, 409, "may still be aborted"), (0, 200, '"offset":5')]:
+            response, body = post("topics/ledger/messages", {"original": {"topic": "ledger", "partition": 0, "offset": offset}}, cookie)
+            assert (response.status, text in body) == (status, True), body
+    producer.abort_transaction(30)
 
 
 def test_keys_and_values_have_their_own_decoders(node, browser):

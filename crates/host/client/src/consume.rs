@@ -2,6 +2,7 @@
 
 mod pipeline;
 mod range;
+mod visibility;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,10 +15,10 @@ use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_protocol::records::{BatchView, Record, RecordError, TimestampType, WalkLimits, records};
 
-pub use self::{pipeline::Pipeline, range::RangeReader};
+pub use self::{pipeline::Pipeline, range::RangeReader, visibility::fetch_with_visibility};
 use crate::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::failure::{Failure, Outcome, check};
-use crate::fetched::Walk;
+use crate::fetched::{Batch, Walk};
 use crate::partition::topic_entries;
 use crate::{Cluster, Connection, RETRY_PAUSE, TopicPartition, is_retriable_leader_failure};
 
@@ -60,6 +61,10 @@ pub trait Sink {
     /// Called before the records of each fetched batch, also for control batches and aborted batches.
     fn on_batch(&mut self, _: &TopicPartition, _: &BatchView<'_>) {}
 
+    /// Called like [`Self::on_batch`], with the state of the batch's transaction, if
+    /// [`FetchSettings::tracks_transactions`] is set.
+    fn on_visibility(&mut self, _: &TopicPartition, _: &Batch<'_>) {}
+
     /// Called when the position `jump.start` is out of range, before the fetcher continues at
     /// `jump.end`, by default the log start offset. The range is empty if the log was truncated.
     ///
@@ -96,12 +101,21 @@ pub struct FetchSettings {
     pub partition_bytes_max: i32,
     /// Where to continue when a position is out of range; `None` fails instead.
     pub reset: Option<OffsetSpec>,
+    /// Whether to call [`Sink::on_visibility`] and to maintain [`Fetcher::hidden`]. With `read_uncommitted`, this can
+    /// take further requests.
+    pub tracks_transactions: bool,
 }
 
 impl Default for FetchSettings {
     fn default() -> Self {
         let reset = Some(OffsetSpec::Earliest);
-        Self { bytes_min: 1, bytes_max: 50 << 20, partition_bytes_max: 1 << 20, reset }
+        Self {
+            bytes_min: 1,
+            bytes_max: 50 << 20,
+            partition_bytes_max: 1 << 20,
+            reset,
+            tracks_transactions: false,
+        }
     }
 }
 
@@ -114,6 +128,8 @@ pub struct Fetcher {
     pub settings: FetchSettings,
     /// The offsets from which no record is delivered.
     pub ends: BTreeMap<TopicPartition, i64>,
+    /// For each partition that waits at an open transaction, the offsets from there to the high watermark.
+    pub hidden: BTreeMap<TopicPartition, Range<i64>>,
     isolation: IsolationLevel,
     leaders: BTreeMap<i32, Vec<TopicPartition>>,
     /// The start of the current run of failures; `None` after a poll in which every partition succeeded.
@@ -128,6 +144,7 @@ impl Fetcher {
             positions,
             settings,
             ends: BTreeMap::new(),
+            hidden: BTreeMap::new(),
             isolation,
             leaders: BTreeMap::new(),
             failing_since: None,
@@ -145,6 +162,7 @@ impl Fetcher {
         let before = self.positions.len();
         self.positions.retain(|partition, offset| !is_done(partition, *offset));
         if self.positions.len() < before {
+            self.hidden.retain(|partition, _| self.positions.contains_key(partition));
             self.leaders.clear();
         }
     }
@@ -193,7 +211,7 @@ impl Fetcher {
         }
         let mut parts = Vec::new();
         let call = |partitions: &[TopicPartition], connection| {
-            fetch(connection, self.request(partitions.iter(), wait))
+            fetch(connection, self.request(partitions.iter(), wait), self.settings)
         };
         for response in cluster.call_leaders(&self.leaders, None, call).await {
             match response {
@@ -287,6 +305,9 @@ impl Fetcher {
         let mut walk = Walk::new(part, self.isolation, limits);
         while let Some(batch) = walk.next_batch(Offset::ZERO).map_err(corrupt)? {
             sink.on_batch(partition, &batch.view);
+            if self.settings.tracks_transactions {
+                sink.on_visibility(partition, &batch);
+            }
             if batch.is_visible
                 && deliver_batch(partition, &batch.view, position, end, sink)? == Next::Enough
             {
@@ -295,6 +316,14 @@ impl Fetcher {
             *position = (*position).max(batch.view.header().next_offset().0.min(end));
             if *position >= end {
                 break;
+            }
+        }
+        if self.settings.tracks_transactions && self.isolation == IsolationLevel::ReadCommitted {
+            let unstable = part.last_stable_offset..part.high_watermark;
+            if unstable.start >= 0 && unstable.contains(position) {
+                self.hidden.insert(partition.clone(), unstable);
+            } else {
+                self.hidden.remove(partition);
             }
         }
         Ok(Next::More)
@@ -321,8 +350,14 @@ pub async fn reset_offset(
 async fn fetch(
     mut connection: Connection,
     request: FetchRequest,
+    settings: FetchSettings,
 ) -> Outcome<(Connection, FetchResponse)> {
-    let response = connection.call(&request, FETCH_MAX).await?;
+    let is_uncommitted = request.isolation_level == IsolationLevel::ReadUncommitted as i8;
+    let response = if settings.tracks_transactions && is_uncommitted {
+        fetch_with_visibility(&mut connection, &request).await?
+    } else {
+        connection.call(&request, FETCH_MAX).await?
+    };
     check("Fetch", response.error_code, None).map(|()| (connection, response))
 }
 

@@ -17,12 +17,38 @@ pub fn fetched_bytes(data: &PartitionData) -> &[u8] {
     data.records.as_ref().and_then(Records::as_bytes).map_or(&[], |bytes| bytes)
 }
 
+/// Whether `read_committed` consumers receive a record.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Visibility {
+    /// The record is not transactional, or its transaction is committed.
+    #[default]
+    Committed,
+    /// Its transaction is aborted.
+    Aborted,
+    /// The record is transactional, and not below the last stable offset, so the leader does not tell its outcome.
+    Unstable,
+}
+
+impl Visibility {
+    /// The word with which outputs mark a record; `None` for a committed one.
+    pub const fn mark(self) -> Option<&'static str> {
+        match self {
+            Self::Committed => None,
+            Self::Aborted => Some("aborted"),
+            Self::Unstable => Some("unstable"),
+        }
+    }
+}
+
 /// A batch whose CRC is valid.
 pub struct Batch<'a> {
     /// The batch in the current format.
     pub view: BatchView<'a>,
     /// Whether a consumer receives its records. It receives no control batch, and `read_committed` no aborted one.
     pub is_visible: bool,
+    /// The state of its transaction. A plain `read_uncommitted` fetch lists no aborted transactions, so this is valid
+    /// only after a `read_committed` one, or after [`fetch_with_visibility`](crate::consume::fetch_with_visibility).
+    pub visibility: Visibility,
     /// Whether the log stores it in message format 0 or 1.
     pub is_legacy: bool,
 }
@@ -32,6 +58,8 @@ pub struct Walk<'a> {
     rest: &'a [u8],
     current: Cow<'a, [u8]>,
     limits: WalkLimits,
+    isolation: IsolationLevel,
+    last_stable_offset: i64,
     /// The first offset and producer id of each aborted transaction still ahead, by descending offset.
     aborted_ahead: Vec<(i64, i64)>,
     /// The producers with an aborted transaction whose first offset has been reached, but not its marker.
@@ -41,14 +69,19 @@ pub struct Walk<'a> {
 impl<'a> Walk<'a> {
     /// Starts at the first batch. `limits` applies to the conversion of the old message formats.
     pub fn new(data: &'a PartitionData, isolation: IsolationLevel, limits: WalkLimits) -> Self {
-        let mut aborted_ahead = Vec::new();
-        if isolation == IsolationLevel::ReadCommitted {
-            let listed = data.aborted_transactions.iter().flatten();
-            aborted_ahead.extend(listed.map(|txn| (txn.first_offset, txn.producer_id)));
-            aborted_ahead.sort_unstable_by(|a, b| b.cmp(a));
+        let listed = data.aborted_transactions.iter().flatten();
+        let mut aborted_ahead: Vec<_> =
+            listed.map(|txn| (txn.first_offset, txn.producer_id)).collect();
+        aborted_ahead.sort_unstable_by(|a, b| b.cmp(a));
+        Self {
+            rest: fetched_bytes(data),
+            current: Cow::default(),
+            limits,
+            isolation,
+            last_stable_offset: data.last_stable_offset,
+            aborted_ahead,
+            aborting: BTreeSet::new(),
         }
-        let (rest, aborting) = (fetched_bytes(data), BTreeSet::new());
-        Self { rest, current: Cow::default(), limits, aborted_ahead, aborting }
     }
 
     /// Returns the base offset that the next batch claims, even if it is corrupt. The old message formats have none.
@@ -76,8 +109,16 @@ impl<'a> Walk<'a> {
             self.aborting.remove(&header.producer_id.0);
         }
         let is_aborted = header.is_transactional() && self.aborting.contains(&header.producer_id.0);
-        let is_visible = !header.is_control() && !is_aborted;
-        Ok(Some(Batch { view, is_visible, is_legacy: magic_of(entry) < Some(2) }))
+        let visibility = if is_aborted {
+            Visibility::Aborted
+        } else if header.is_transactional() && header.last_offset().0 >= self.last_stable_offset {
+            Visibility::Unstable
+        } else {
+            Visibility::Committed
+        };
+        let is_skipped = is_aborted && self.isolation == IsolationLevel::ReadCommitted;
+        let is_visible = !header.is_control() && !is_skipped;
+        Ok(Some(Batch { view, is_visible, visibility, is_legacy: magic_of(entry) < Some(2) }))
     }
 }
 
@@ -133,6 +174,21 @@ mod tests {
             visible.push(batch.is_visible);
         }
         assert_eq!(visible, [false, false, true, false]);
+    }
+
+    #[test]
+    fn an_uncommitted_read_tells_aborted_and_unstable_batches_from_committed_ones() {
+        use Visibility::{Aborted, Committed, Unstable};
+        let (abort, commit) = (Some(ControlType::Abort), Some(ControlType::Commit));
+        let log =
+            [batch(0, None), batch(1, abort), batch(2, None), batch(3, commit), batch(4, None)];
+        let data = PartitionData { last_stable_offset: 4, ..fetched(log.concat()) };
+        let mut walk = Walk::new(&data, IsolationLevel::ReadUncommitted, LIMITS);
+        let mut found = Vec::new();
+        while let Some(batch) = walk.next_batch(Offset::ZERO).unwrap() {
+            found.extend(batch.is_visible.then_some(batch.visibility));
+        }
+        assert_eq!(found, [Aborted, Committed, Unstable]);
     }
 
     #[test]

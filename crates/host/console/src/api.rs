@@ -399,6 +399,8 @@ pub(crate) struct Records {
     pub(crate) older_remaining: Option<i64>,
     /// The partitions that the scan had to leave out. The counts of offsets do not include them.
     pub(crate) unavailable: Vec<UnavailablePartition>,
+    /// The transactions at which a `read_committed` scan ends. The counts of offsets exclude what they hide.
+    pub(crate) open_transactions: Vec<OpenTransaction>,
     /// The number of scanned records that did not match, but had a key or value that failed to decode.
     pub(crate) undecoded: usize,
     /// For an export, the records as lines of the file; `records` then has only placeholders.
@@ -407,6 +409,16 @@ pub(crate) struct Records {
     /// The first line of an exported file, if its format has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) heading: Option<&'static str>,
+}
+
+/// A partition's first open transaction.
+#[derive(Serialize)]
+pub(crate) struct OpenTransaction {
+    pub(crate) partition: i32,
+    /// The transaction's first offset.
+    pub(crate) offset: i64,
+    /// The number of offsets from there to the high watermark.
+    pub(crate) hidden_offsets: i64,
 }
 
 #[derive(Serialize)]
@@ -425,6 +437,9 @@ pub(crate) struct Record {
     pub(crate) timestamp_text: Option<String>,
     #[serde(rename = "by_broker")]
     pub(crate) is_log_append_time: bool,
+    /// `aborted` or `unstable`, if `read_committed` consumers do not receive the record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) transaction: Option<&'static str>,
     pub(crate) key: Option<Payload>,
     pub(crate) value: Option<Payload>,
     pub(crate) headers: Vec<Header>,

@@ -266,7 +266,7 @@ pub(crate) fn for_each_batch(
     let mut walk = Walk::new(data, IsolationLevel::ReadCommitted, LIMITS);
     let mut next = from;
     loop {
-        let Batch { view: batch, is_visible, is_legacy } = match walk.next_batch(Offset(next)) {
+        let Batch { view: batch, is_visible, is_legacy, .. } = match walk.next_batch(Offset(next)) {
             Ok(Some(batch)) => batch,
             Err(error) if next == from => {
                 return Err(failed(format_args!("failed to read offset {from}: {error}")));

@@ -140,6 +140,7 @@ impl Pipeline {
             let (request, target) = (self.fetcher.request(ready, wait), self.target.clone());
             let ((id, address), cached) =
                 (node.clone(), leader.connection.take().filter(|it| !it.is_closed()));
+            let settings = self.fetcher.settings;
             leader.in_flight = Some(Box::pin(async move {
                 let connection = match cached {
                     Some(connection) => connection,
@@ -148,7 +149,7 @@ impl Pipeline {
                         .await
                         .map_err(|it| advertised(it, id, &address))?,
                 };
-                fetch(connection, request).await
+                fetch(connection, request, settings).await
             }));
         }
     }

@@ -9,6 +9,7 @@ use ottla_protocol::records::{BatchHeader, BatchView, Record, TimestampType};
 use super::{Fetcher, LIMITS, Next, Sink};
 use crate::admin::offsets::IsolationLevel;
 use crate::failure::{Failure, Outcome, failed};
+use crate::fetched::{Batch, Visibility};
 use crate::produce::record_bytes;
 use crate::{Cluster, TopicPartition};
 
@@ -30,6 +31,8 @@ pub struct RangeReader {
     /// The number of offsets that were deleted before the reader reached them.
     pub deleted: i64,
     transactional_batches: Vec<BatchHeader>,
+    /// The visibility of the last batch that was passed.
+    visibility: Visibility,
 }
 
 struct Part<'a> {
@@ -41,6 +44,7 @@ struct Part<'a> {
     end: i64,
     deleted: &'a mut i64,
     transactional_batches: &'a mut Vec<BatchHeader>,
+    visibility: &'a mut Visibility,
 }
 
 impl RangeReader {
@@ -57,6 +61,7 @@ impl RangeReader {
             inflated_bytes_max: LIMITS.inflated_bytes_max,
             deleted: 0,
             transactional_batches: Vec::new(),
+            visibility: Visibility::Committed,
         }
     }
 
@@ -104,6 +109,7 @@ impl RangeReader {
                 end: self.end,
                 deleted: &mut self.deleted,
                 transactional_batches: &mut self.transactional_batches,
+                visibility: &mut self.visibility,
             };
             let polled = self.fetcher.poll(cluster, WAIT, &mut part).await;
             let records = part.records;
@@ -123,6 +129,19 @@ impl RangeReader {
 
     /// Returns the first record from the position on; `None` if the range has none.
     pub async fn first(mut self, cluster: &mut Cluster) -> Outcome<Option<Record<'static>>> {
+        self.read_first(cluster).await
+    }
+
+    /// Like [`Self::first`], with the state of the record's transaction.
+    pub async fn first_with_visibility(
+        mut self,
+        cluster: &mut Cluster,
+    ) -> Outcome<Option<(Record<'static>, Visibility)>> {
+        self.fetcher.settings.tracks_transactions = true;
+        Ok(self.read_first(cluster).await?.map(|record| (record, self.visibility)))
+    }
+
+    async fn read_first(&mut self, cluster: &mut Cluster) -> Outcome<Option<Record<'static>>> {
         self.records_max = 1;
         self.fetcher.settings.partition_bytes_max = 16 << 10;
         while let Some(mut records) = self.next(cluster).await? {
@@ -154,6 +173,10 @@ impl Sink for Part<'_> {
         if header.is_transactional() || header.is_control() {
             self.transactional_batches.push(*header);
         }
+    }
+
+    fn on_visibility(&mut self, _: &TopicPartition, batch: &Batch<'_>) {
+        *self.visibility = batch.visibility;
     }
 
     fn flush(&mut self) -> Outcome {

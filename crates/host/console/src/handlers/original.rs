@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use axum::http::StatusCode;
 use ottla_client::admin::offsets::{IsolationLevel, OffsetSpec};
 use ottla_client::consume::RangeReader;
+use ottla_client::fetched::Visibility;
 use ottla_client::{Cluster as Kafka, TopicPartition};
 use ottla_protocol::records::Record;
 use serde::Deserialize;
@@ -61,6 +63,7 @@ impl Original {
         Ok(Record { headers, ..draft })
     }
 
+    /// Fails unless the record is committed, because its copy would be.
     async fn read(&self, ctx: Context<'_>, kafka: &mut Kafka) -> Handled<Record<'static>> {
         messages::authorize(ctx, &self.topic)?;
         let (partition, offset) = (TopicPartition::new(&self.topic, self.partition), self.offset);
@@ -74,6 +77,19 @@ impl Original {
         let mut reader =
             RangeReader::new(&partition, offset..offset + 1, IsolationLevel::ReadUncommitted);
         reader.inflated_bytes_max = INFLATED_BYTES_MAX;
-        reader.first(kafka).await?.ok_or_else(missing)
+        let (record, visibility) =
+            reader.first_with_visibility(kafka).await?.ok_or_else(missing)?;
+        let reason = match visibility {
+            Visibility::Committed => return Ok(record),
+            Visibility::Aborted => {
+                "belongs to an aborted transaction, but read_committed consumers would receive its copy"
+            }
+            Visibility::Unstable => {
+                "belongs to a transaction that may still be aborted; try again when the partition's open \
+                 transactions have ended"
+            }
+        };
+        let message = format!("the record at offset {offset} of {partition} {reason}");
+        Err(ApiError::new(StatusCode::CONFLICT, message))
     }
 }

@@ -24,6 +24,8 @@ class Scan {
     this.isBackward = query.from === "newest";
     /** The parameter that continues the scan. @type {Record<string, string>} */
     this.cursor = {};
+    /** Whether the scan has yet to advance. */
+    this.isNew = true;
     this.scanned = 0;
     this.undecoded = 0;
     /** The offsets that are left in the available partitions, now and at most. */
@@ -31,6 +33,10 @@ class Scan {
     this.total = 0;
     /** @type {{partition: number, error: string}[]} */
     this.unavailable = [];
+    /** The transactions that hide records from this scan. @type {{partition: number, offset: number, hidden_offsets: number}[]} */
+    this.open = [];
+    /** Those of the last response, as `PARTITION:OFFSET`. @type {Set<string>} */
+    this.lastOpen = new Set();
   }
 
   /** @param {Record<string, any>} query */
@@ -51,6 +57,19 @@ class Scan {
     this.scanned += page.scanned;
     this.undecoded += page.undecoded;
     this.unavailable = page.unavailable;
+    this.noteOpen(page.open_transactions);
+  }
+
+  /** @param {Scan["open"]} open the open transactions of a response */
+  noteOpen(open) {
+    const place = (/** @type {any} */ { partition, offset }) => `${partition}:${offset}`;
+    // A busy topic always has a short transaction, which does not hold up a live tail.
+    const isTail = this.query.from === "end" && this.query.export == null;
+    if (isTail) this.open = open.filter((it) => this.lastOpen.has(place(it)));
+    // A backward scan never returns to the end offsets of its first response.
+    else if (!this.isBackward || this.isNew) this.open = open;
+    this.lastOpen = new Set(open.map(place));
+    this.isNew = false;
   }
 
   /** Whether the scan has covered all records of all partitions. */
@@ -72,6 +91,10 @@ class Scan {
     for (const { partition, error } of this.unavailable) byError.set(error, [...byError.get(error) ?? [], partition]);
     return [[...byError].map(([error, all]) => notice(`Not searched: ${all.length > 1 ? "partitions" : "partition"} `
       + `${all.slice(0, 50).join(", ")}${all.length > 50 ? ` and ${count(all.length - 50)} more` : ""} (${error}).`, true)),
+    this.open.length > 0 && notice("Open transactions hide the newest records: "
+      + this.open.slice(0, 10).map((it) => `${count(it.hidden_offsets)} offset(s) from ${it.partition}:${it.offset} on`).join(", ")
+      + `${this.open.length > 10 ? ` and in ${count(this.open.length - 10)} more partition(s)` : ""}. `
+      + "The isolation Uncommitted shows them, and ottla txn list names the transactions."),
     this.undecoded > 0 && notice("Some keys or values failed to decode, so the filter saw only their bytes. "
       + "Search without a filter to see the reason.")];
   }
@@ -82,6 +105,7 @@ class Scan {
     if (isRunning) return "Searching…";
     if (this.left > 0) return "Nothing found so far. The search is not finished.";
     if (!this.isComplete) return "Nothing found in the available partitions.";
+    if (this.open.length > 0) return "Nothing found before the open transactions.";
     if (!this.query.search && !this.query.where) return "No records.";
     return `No match. The search reached the ${this.isBackward ? "oldest" : "newest"} record.`;
   }
@@ -122,7 +146,7 @@ class Download {
   /** Saves the file, and returns the notices about it. */
   save() {
     const { scan, skipped } = this;
-    const isPartial = !scan.isComplete || skipped.length > 0;
+    const isPartial = !scan.isComplete || skipped.length > 0 || scan.open.length > 0;
     const stamp = new Date().toISOString().replace(/[-:]|\.\d+/g, "");
     const name = `${scan.topic.replace(/[^\w.-]|^[.-]/g, "_").slice(0, 100)}-${stamp}${isPartial ? "-partial" : ""}.${scan.query.export}`;
     const href = URL.createObjectURL(new Blob([this.heading, ...this.parts], { type: "application/octet-stream" }));
@@ -165,7 +189,7 @@ function searchForm(search) {
       h("label", null, "Start from", from),
       h("label", null, "Offset or time (UTC)", at),
       h("label", null, "Partition", h("input", { name: "partition", type: "number", min: 0, placeholder: "all" })),
-      h("label", null, "Isolation", choose("isolation", [["", "Uncommitted"], ["committed", "Committed"]], true)),
+      h("label", null, "Isolation", choose("isolation", [["committed", "Committed"], ["uncommitted", "Uncommitted"]], true)),
       h("label", null, "Key decoder", choose("key_decoder", decoders, true)),
       h("label", null, "Value decoder", choose("value_decoder", decoders, true))),
     h("div", { class: "bar" },

@@ -16,6 +16,12 @@ export const ENCODINGS = {
   avro: "Avro", protobuf: "Protobuf", "json-schema": "JSON Schema", binary: "Hex",
 };
 
+/** The meanings of the marks of records that are not committed. @type {Record<string, string>} */
+const MARKS = {
+  aborted: "This record’s transaction was aborted, so read_committed consumers never receive it.",
+  unstable: "This record’s transaction is open, or follows an open one, so read_committed consumers may never receive it.",
+};
+
 /** @param {string} base64 */
 const decode = (base64) => Uint8Array.from(atob(base64), (letter) => letter.charCodeAt(0));
 
@@ -96,7 +102,8 @@ const time = (record) => record.timestamp_text ?? moment(record.timestamp);
 
 /** @param {Element} place @param {any} record @param {Search} search @param {boolean} isWhole */
 function details(place, record, search, isWhole) {
-  const options = `--partition ${record.partition} --from ${record.offset} --count 1`;
+  const options = `--partition ${record.partition} --from ${record.offset} --count 1`
+    + (search.query.isolation === "uncommitted" ? " --read-uncommitted" : "");
   const command = `ottla topic consume ${search.topic.startsWith("-") ? `${options} -- ${search.topic}` : `${search.topic} ${options}`}`;
   const copied = h("code", { role: "status" });
   // Also show the command: browsers offer no clipboard to a remote page without TLS.
@@ -110,7 +117,8 @@ function details(place, record, search, isWhole) {
   const isTruncated = !isWhole && parts.some((data) => data?.truncated);
   const resend = () => (isTruncated ? search.whole(record) : Promise.resolve(record))
     .then((whole) => resendForm(search.topic, whole), (error) => add(place, notice(error.message, true)));
-  fill(place, record.too_large_until != null
+  fill(place, record.transaction != null && notice(`${MARKS[record.transaction]} It cannot be produced again.`),
+  record.too_large_until != null
     ? h("p", null, "The batch decompresses to more than 32 MiB, so the console neither shows nor searches these records.")
     : [field("Value", record.value, search.query.value_decoder !== "string"),
       field("Key", record.key, search.query.key_decoder !== "string")],
@@ -121,7 +129,7 @@ function details(place, record, search, isWhole) {
   record.headers_omitted > 0 && h("p", { class: "soft" }, `${record.headers_omitted} more headers are not shown.`),
   h("p", { class: "caption" }, h("b", null, record.by_broker ? "Log append time" : "Create time"), ` ${time(record)} UTC`),
   h("div", { class: "bar" },
-    record.too_large_until == null && h("button", { click: resend }, "Produce again…"),
+    record.too_large_until == null && record.transaction == null && h("button", { click: resend }, "Produce again…"),
     isTruncated && h("button", { click: showWhole }, "Show up to 4 MiB"),
     h("button", { title: command, click: copy }, "Copy consume command"), originalLink(record), copied));
 }
@@ -135,10 +143,11 @@ export function row(record, search) {
   const place = h("div");
   const tooLarge = record.too_large_until != null
     && h("span", { class: "warn" }, `▲ Too large to display, up to offset ${record.too_large_until}`);
+  const mark = record.transaction != null && h("span", { class: "tag warn", title: MARKS[record.transaction] }, record.transaction);
   const element = h("details", { class: "record" }, h("summary", null,
     h("span", { class: "soft" }, `${record.partition}:${record.offset}`), h("span", { class: "soft time" }, time(record)),
     h("code", null, !tooLarge && line(record.key, 100, search.query.key_decoder)),
-    h("code", null, tooLarge || line(record.value, 300, search.query.value_decoder))), place);
+    h("code", null, mark, tooLarge || line(record.value, 300, search.query.value_decoder))), place);
   // Render the details on demand: most records are never expanded.
   element.addEventListener("toggle", () => details(place, record, search, false), { once: true });
   return element;

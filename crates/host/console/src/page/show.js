@@ -155,4 +155,4 @@ export const missingGroups = ({ unavailable_coordinators: missing }) => missing 
 
 /** A link to a topic's records from one offset on. @param {{topic: string, partition: number, offset: number}} record @param {string} text */
 export const recordLink = ({ topic, partition, offset }, text) =>
-  link(`topics/${encodeURIComponent(topic)}/messages?from=offset&at=${offset}&partition=${partition}`, text);
+  link(`topics/${encodeURIComponent(topic)}/messages?from=offset&at=${offset}&partition=${partition}&isolation=uncommitted`, text);

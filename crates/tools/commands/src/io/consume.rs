@@ -2,6 +2,7 @@
 
 mod delivery;
 mod lookups;
+mod open_transactions;
 mod positions;
 mod subscription;
 
@@ -12,6 +13,7 @@ use ottla_protocol::ErrorCode;
 
 use self::delivery::Delivery;
 use self::lookups::Lookups;
+use self::open_transactions::{Hidden, Watch};
 use self::positions::Bounds;
 pub(crate) use self::positions::{End, Start};
 use self::subscription::Resolved;
@@ -125,6 +127,9 @@ struct Reader<'a, S> {
     /// group may evict the member and then assign it the same partitions.
     uncommitted: Offsets,
     committed_at: Instant,
+    /// What open transactions hid when the end offsets were looked up.
+    hidden_at_ends: Hidden,
+    open_transactions: Watch,
 }
 
 impl<'a, S: Sink> Reader<'a, S> {
@@ -140,6 +145,8 @@ impl<'a, S: Sink> Reader<'a, S> {
             delivery,
             uncommitted: Offsets::new(),
             committed_at: Instant::now(),
+            hidden_at_ends: Hidden::new(),
+            open_transactions: Watch::default(),
         }
     }
 
@@ -160,7 +167,10 @@ impl<'a, S: Sink> Reader<'a, S> {
                 Ok(()) if self.lookups.oldest().is_some() => {
                     failing_since.get_or_insert(started);
                 }
-                Ok(()) if self.is_finished()? => break,
+                Ok(()) if self.is_finished()? => {
+                    open_transactions::report(cluster, &self.hidden_at_ends).await;
+                    break;
+                }
                 // A partition's last fetch failed, so the current period of failures has not ended.
                 Ok(()) if self.delivery.pipeline.failing_partition().is_some() => {}
                 Ok(()) => {
@@ -230,12 +240,22 @@ impl<'a, S: Sink> Reader<'a, S> {
         let offline = self.start_assignment(cluster).await?;
         self.reset_positions(cluster).await?;
         self.receive_offsets().await?;
+        self.report_lasting_transactions(cluster).await;
         let failure = self.delivery.pipeline.failure.take();
         if let Some(partition) = offline {
             let what = format!("partition {partition} has no leader");
             check(what, ErrorCode::LeaderNotAvailable.code(), None)?;
         }
         failure.map_or(Ok(()), Err)
+    }
+
+    async fn report_lasting_transactions(&mut self, cluster: &Cluster) {
+        if self.reading.stop == Stop::AtEnds {
+            return;
+        }
+        let hidden = &self.delivery.pipeline.fetcher.hidden;
+        let lasting = self.open_transactions.take_lasting(hidden, Instant::now());
+        self.delivery.during(open_transactions::report(cluster, &lasting)).await;
     }
 
     async fn reset_positions(&mut self, cluster: &mut Cluster) -> Outcome {
@@ -368,7 +388,10 @@ impl<'a, S: Sink> Reader<'a, S> {
 
     /// Starts the partitions whose offsets have arrived. Fails while a lookup is overdue.
     async fn receive_offsets(&mut self) -> Outcome {
-        let (Bounds { starts, ends }, failure) = self.delivery.during(self.lookups.collect()).await;
+        let (Bounds { starts, ends, hidden }, failure) =
+            self.delivery.during(self.lookups.collect()).await;
+        self.hidden_at_ends.retain(|partition, _| !ends.contains_key(partition));
+        self.hidden_at_ends.extend(hidden);
         if !ends.is_empty() {
             let fetcher = &mut self.delivery.pipeline.fetcher;
             fetcher.ends.extend(ends);

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::client::TopicPartition;
 use crate::client::admin::validate;
+use crate::client::fetched::Visibility;
 use crate::client::filter::json_member;
 use crate::time::show_millis;
 use base64::Engine as _;
@@ -16,6 +17,9 @@ use base64::engine::general_purpose::STANDARD;
 
 /// The JSON key that marks bytes which are not valid UTF-8.
 const BASE64: &str = "base64";
+
+/// The field that marks a record which `read_committed` consumers do not receive.
+const TRANSACTION: &str = "transaction";
 
 /// A record read from a line of JSON.
 #[derive(Debug, PartialEq, Eq)]
@@ -27,8 +31,12 @@ pub(crate) struct Line {
     pub(crate) timed: bool,
 }
 
-/// Converts a record to JSON that [`from_json`] reads back without loss.
-pub(crate) fn to_json(partition: &TopicPartition, record: &Record<'_>) -> Value {
+/// Converts a record to JSON that [`from_json`] reads back without loss, or rejects if it is not committed.
+pub(crate) fn to_json(
+    partition: &TopicPartition,
+    record: &Record<'_>,
+    visibility: Visibility,
+) -> Value {
     let mut line = json!({
         "partition": partition.partition,
         "offset": record.offset.0,
@@ -38,6 +46,9 @@ pub(crate) fn to_json(partition: &TopicPartition, record: &Record<'_>) -> Value 
     });
     if let (false, Some(members)) = (record.headers.is_empty(), line.as_object_mut()) {
         members.insert("headers".into(), record.headers.iter().map(header_value).collect());
+    }
+    if let (Some(mark), Some(members)) = (visibility.mark(), line.as_object_mut()) {
+        members.insert(TRANSACTION.into(), mark.into());
     }
     line
 }
@@ -117,6 +128,12 @@ pub(crate) fn from_json(line: &str) -> Result<Line, String> {
                 parsed.timed = true;
             }
             "offset" | "topic" => {}
+            TRANSACTION => {
+                return Err(format!(
+                    "the record's transaction is {value}, but its copy would be committed; export only committed \
+                     records, or remove the field {TRANSACTION} to write it anyway"
+                ));
+            }
             _ => {
                 return Err(format!(
                     "unknown record field {name}; expected key, value, headers, timestamp or \
@@ -178,18 +195,21 @@ fn read_headers(value: &Value) -> Result<Vec<RecordHeader<'static>>, String> {
     }
 }
 
-/// Formats a record as a readable line: partition, offset, timestamp, key, value and headers.
+/// Formats a record as a readable line: partition, offset, timestamp, key, value and headers. The offset of a
+/// record that is not committed has a mark.
 pub(crate) fn to_text(
     partition: &TopicPartition,
     record: &Record<'_>,
     kind: TimestampType,
+    visibility: Visibility,
 ) -> String {
+    let state = visibility.mark().map(|mark| format!(" [{mark}]")).unwrap_or_default();
     let mark = match kind {
         TimestampType::CreateTime => "",
         TimestampType::LogAppendTime => "*",
     };
     let mut line = format!(
-        "{}:{}  {}{mark}  {}  {}",
+        "{}:{}{state}  {}{mark}  {}  {}",
         partition.partition,
         record.offset,
         show_millis(record.timestamp.0),
@@ -239,7 +259,8 @@ mod tests {
         ];
         for (key, value) in cases {
             let want = record(key, value);
-            let line = from_json(&to_json(&partition, &want).to_string()).unwrap();
+            let line =
+                from_json(&to_json(&partition, &want, Visibility::Committed).to_string()).unwrap();
             assert_eq!((line.partition, line.timed), (Some(3), true));
             assert_eq!(line.record, Record { offset: Offset::ZERO, ..want });
         }
@@ -251,7 +272,11 @@ mod tests {
             [r#"{"sum": 0.10000000000000000001,"a":"}"}"#, "[1,{}]", r#"{"base64":"eA=="}"#]
         {
             let want = record(None, Some(value.as_bytes()));
-            let line = with_embedded_json(&to_json(&TopicPartition::new("t", 3), &want));
+            let line = with_embedded_json(&to_json(
+                &TopicPartition::new("t", 3),
+                &want,
+                Visibility::Committed,
+            ));
             assert_eq!(from_json(&line).unwrap().record.value, want.value, "{line}");
         }
     }
@@ -265,6 +290,7 @@ mod tests {
             ("{\"value\":{\"base64\":\"*\"}}", "value: expected a string, null or"),
             ("{\"vlaue\":\"1\"}", "unknown record field vlaue"),
             (r#"{"headers":[{"key":"k","Value":"1"}]}"#, "unknown header field \"Value\""),
+            (r#"{"value":"1","transaction":"aborted"}"#, "its copy would be committed"),
             ("{\"partition\":-1}", "partition: expected a partition number"),
             ("{\"headers\":[{\"value\":\"1\"}]}", "a key is null or missing"),
         ] {
@@ -278,6 +304,9 @@ mod tests {
         let partition = TopicPartition::new("t", 3);
         let record = Record { headers: Vec::new(), ..record(None, Some(b"a\tb\nc")) };
         let want = "3:7  2020-01-01T00:00:00.000Z  -  a\\tb\\nc";
-        assert_eq!(to_text(&partition, &record, TimestampType::CreateTime), want);
+        assert_eq!(
+            to_text(&partition, &record, TimestampType::CreateTime, Visibility::Committed),
+            want
+        );
     }
 }

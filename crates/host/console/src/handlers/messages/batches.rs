@@ -7,7 +7,7 @@ use ottla_client::fetched::{Batch, Walk, fetched_bytes};
 use ottla_protocol::ids::Offset;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::records::{
-    BatchHeader, BatchView, Record, RecordError, WalkLimits, entries, records, upconvert,
+    BatchView, Record, RecordError, WalkLimits, entries, records, upconvert,
 };
 
 /// The size limit of a decompressed batch. It is low because the console shares the broker's memory.
@@ -44,7 +44,7 @@ pub(super) fn read(
     data: &PartitionData,
     range: Range<i64>,
     isolation: IsolationLevel,
-    mut visit: impl FnMut(Entry<'_>, &BatchHeader) -> ControlFlow<()>,
+    mut visit: impl FnMut(Entry<'_>, &Batch<'_>) -> ControlFlow<()>,
 ) -> Progress {
     if end_offset(data).is_none_or(|end| end <= range.start) {
         return read_empty(data, range, isolation);
@@ -89,7 +89,7 @@ fn read_empty(data: &PartitionData, range: Range<i64>, isolation: IsolationLevel
 fn read_batch(
     batch: &Batch<'_>,
     rest: &mut Range<i64>,
-    visit: &mut impl FnMut(Entry<'_>, &BatchHeader) -> ControlFlow<()>,
+    visit: &mut impl FnMut(Entry<'_>, &Batch<'_>) -> ControlFlow<()>,
 ) -> Result<ControlFlow<()>, RecordError> {
     let header = batch.view.header();
     rest.start = rest.start.max(header.base_offset.0);
@@ -104,7 +104,7 @@ fn read_batch(
         let record = match record {
             Err(RecordError::InflatedTooLarge { .. }) => {
                 if unread < rest.end.min(header.next_offset().0) {
-                    flow = visit(Entry::TooLarge(unread), header);
+                    flow = visit(Entry::TooLarge(unread), batch);
                 }
                 break;
             }
@@ -117,7 +117,7 @@ fn read_batch(
         unread = record.offset.0 + 1;
         if record.offset.0 >= rest.start {
             rest.start = unread;
-            if visit(Entry::Record(&record), header).is_break() {
+            if visit(Entry::Record(&record), batch).is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }

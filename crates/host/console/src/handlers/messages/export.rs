@@ -4,6 +4,8 @@ use std::io::{self, Write};
 
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
+use ottla_client::admin::offsets::IsolationLevel;
+use ottla_client::fetched::Visibility;
 use ottla_client::time::show_millis;
 use ottla_protocol::records::{Record, RecordHeader};
 use ottla_schema::json_size::Limited;
@@ -24,9 +26,15 @@ impl Format {
         [("jsonl", Self::JsonLines), ("csv", Self::Csv)];
 
     /// The line that precedes the records.
-    pub(super) fn heading(self) -> Option<&'static str> {
-        (self == Self::Csv)
-            .then_some("partition,offset,timestamp,key,key_encoding,value,value_encoding,headers")
+    pub(super) fn heading(self, isolation: IsolationLevel) -> Option<&'static str> {
+        (self == Self::Csv).then_some(match isolation {
+            IsolationLevel::ReadCommitted => {
+                "partition,offset,timestamp,key,key_encoding,value,value_encoding,headers"
+            }
+            IsolationLevel::ReadUncommitted => {
+                "partition,offset,timestamp,key,key_encoding,value,value_encoding,headers,transaction"
+            }
+        })
     }
 }
 
@@ -39,6 +47,9 @@ struct Line<'a> {
     value: Option<Data<'a>>,
     #[serde(skip_serializing_if = "Headers::is_empty")]
     headers: Headers<'a>,
+    /// `ottla topic produce` rejects a line with this mark.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    transaction: Option<&'static str>,
 }
 
 /// Serializes headers one at a time, because a record can have half a million.
@@ -91,7 +102,12 @@ fn serialize_base64<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok,
 }
 
 /// `None` if the line exceeds `bytes_max`.
-pub(super) fn json_line(partition: i32, record: &Record<'_>, bytes_max: usize) -> Option<String> {
+pub(super) fn json_line(
+    partition: i32,
+    record: &Record<'_>,
+    visibility: Visibility,
+    bytes_max: usize,
+) -> Option<String> {
     let line = Line {
         partition,
         offset: record.offset.0,
@@ -99,6 +115,7 @@ pub(super) fn json_line(partition: i32, record: &Record<'_>, bytes_max: usize) -
         key: record.key.as_deref().map(Data::new),
         value: record.value.as_deref().map(Data::new),
         headers: Headers(&record.headers),
+        transaction: visibility.mark(),
     };
     to_json(&line, bytes_max)
 }
@@ -129,6 +146,22 @@ pub(super) fn csv_line(
     let headers = to_json(&Headers(&record.headers), line.bytes_left)?;
     push_cell(&mut line, &headers).ok()?;
     into_text(line.inner)
+}
+
+/// Completes a line of CSV with the column that only a `read_uncommitted` export has.
+pub(super) fn with_transaction(
+    mut line: String,
+    isolation: IsolationLevel,
+    visibility: Visibility,
+) -> String {
+    if isolation == IsolationLevel::ReadUncommitted {
+        let mark = visibility.mark().unwrap_or_default();
+        // A line may have megabytes, so its capacity must not double.
+        line.reserve_exact(mark.len() + 1);
+        line.push(',');
+        line.push_str(mark);
+    }
+    line
 }
 
 fn to_json(value: &impl Serialize, bytes_max: usize) -> Option<String> {
@@ -187,7 +220,7 @@ mod tests {
             headers: vec![RecordHeader { key: b"h\n"[..].into(), value: None }],
         };
         assert_eq!(
-            json_line(1, &record, 200).unwrap(),
+            json_line(1, &record, Visibility::Committed, 200).unwrap(),
             r#"{"partition":1,"offset":7,"timestamp":1500,"key":null,"value":{"base64":"AAc="},"headers":[{"key":"h\n","value":null}]}"#
         );
         assert_eq!(

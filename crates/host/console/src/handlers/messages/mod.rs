@@ -54,6 +54,7 @@ pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled<Records> {
     let mut source = Topic::open(ctx.kafka().await?, topic, &query, is_tiered).await?;
     let mut positions = source.resolve(&query.start).await;
     let (bounds, unavailable) = (source.bounds.clone(), source.unavailable());
+    let open_transactions = std::mem::take(&mut source.open_transactions);
     let clock = || ctx.console.cluster.broker.env().monotonic();
     let budget = &ctx.console.budget;
     let request = |path: &str| match schemas::call_as_caller(ctx, "GET", path, String::new()) {
@@ -74,7 +75,7 @@ pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled<Records> {
     let mut scan = Scan::new(source, builder, query.isolation, limits, &clock);
     scan.unavailable = unavailable;
     scan.is_cancelled = &is_cancelled;
-    let mut response = Records::default();
+    let mut response = Records { open_transactions, ..Records::default() };
     if let Start::Newest | Start::Before(_) = &query.start {
         let cursor = match &query.start {
             Start::Before(cursor) => cursor.clone(),
@@ -90,7 +91,7 @@ pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled<Records> {
     response.next = positions.to_string();
     response.scanned = scan.scanned;
     response.undecoded = scan.builder.undecoded;
-    response.heading = query.export.and_then(export::Format::heading);
+    response.heading = query.export.and_then(|format| format.heading(query.isolation));
     let describe = |(partition, error)| UnavailablePartition { partition, error };
     response.unavailable = scan.unavailable.into_iter().map(describe).collect();
     for row in scan.rows {

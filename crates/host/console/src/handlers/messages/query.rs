@@ -78,7 +78,7 @@ impl Query {
             partition: request.number("partition")?,
             isolation: request
                 .choice("isolation", &ISOLATION_LEVELS)?
-                .unwrap_or(IsolationLevel::ReadUncommitted),
+                .unwrap_or(IsolationLevel::ReadCommitted),
             limit: request.number("limit")?.unwrap_or(RECORDS).min(RECORDS_MAX),
             search: search(request)?,
             within: request.choice("in", &fields)?.unwrap_or_default().to_owned(),

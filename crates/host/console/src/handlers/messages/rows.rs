@@ -2,8 +2,10 @@
 
 use std::borrow::Cow;
 
+use ottla_client::admin::offsets::IsolationLevel;
+use ottla_client::fetched::Batch;
 use ottla_client::filter::{Part, RecordFilter};
-use ottla_protocol::records::{BatchHeader, Record, TimestampType};
+use ottla_protocol::records::{Record, TimestampType};
 use ottla_schema::json_size::encoded_len;
 use ottla_schema::records::{Clock, Permissions, Registry};
 
@@ -44,6 +46,7 @@ pub(super) struct RowBuilder<'a> {
     keys: FieldDecoder<'a>,
     values: FieldDecoder<'a>,
     export: Option<Format>,
+    isolation: IsolationLevel,
     field_bytes_max: usize,
     /// The size limit of a row as JSON.
     row_bytes_max: usize,
@@ -64,6 +67,7 @@ impl<'a> RowBuilder<'a> {
             keys: FieldDecoder::new(query.key_decoder, registry, clock),
             values: FieldDecoder::new(query.value_decoder, registry, clock),
             export: query.export,
+            isolation: query.isolation,
             row_bytes_max,
             field_bytes_max: if query.is_whole { WHOLE_BYTES_MAX } else { PREVIEW_BYTES },
             undecoded: 0,
@@ -91,7 +95,7 @@ impl<'a> RowBuilder<'a> {
         &mut self,
         partition: i32,
         record: &Record<'_>,
-        batch: &BatchHeader,
+        batch: &Batch<'_>,
     ) -> Option<Row> {
         let mut key =
             || Some(self.keys.decode(record.key.as_deref()?, header(record, "__key_schema_id")));
@@ -130,8 +134,14 @@ impl<'a> RowBuilder<'a> {
         let row = match self.export {
             Some(format) => {
                 let line = match format {
-                    Format::JsonLines => export::json_line(partition, record, bytes_max),
-                    Format::Csv => export::csv_line(partition, record, &fields(), bytes_max),
+                    Format::JsonLines => {
+                        export::json_line(partition, record, batch.visibility, bytes_max)
+                    }
+                    Format::Csv => {
+                        export::csv_line(partition, record, &fields(), bytes_max).map(|line| {
+                            export::with_transaction(line, self.isolation, batch.visibility)
+                        })
+                    }
                 };
                 line.map(Content::Line).and_then(measure)
             }
@@ -181,10 +191,11 @@ fn meets(
 
 /// The placeholder for the rest of a batch that is too large to decompress. A search also returns it, because
 /// the skipped records might have matched.
-pub(super) fn too_large(partition: i32, offset: i64, batch: &BatchHeader) -> Row {
+pub(super) fn too_large(partition: i32, offset: i64, batch: &Batch<'_>) -> Row {
+    let header = batch.view.header();
     placeholder(
-        empty_record(partition, offset, batch.max_timestamp.0, batch),
-        batch.last_offset().0,
+        empty_record(partition, offset, header.max_timestamp.0, batch),
+        header.last_offset().0,
     )
 }
 
@@ -195,14 +206,15 @@ fn placeholder(mut record: api::Record, last_offset: i64) -> Row {
     Row { offset, timestamp, bytes: PART_BYTES, content: Content::Record(Box::new(record)) }
 }
 
-fn empty_record(partition: i32, offset: i64, timestamp: i64, batch: &BatchHeader) -> api::Record {
+fn empty_record(partition: i32, offset: i64, timestamp: i64, batch: &Batch<'_>) -> api::Record {
     api::Record {
         partition,
         offset,
         timestamp,
         timestamp_text: (timestamp.unsigned_abs() >= INEXACT_INTEGER_MIN)
             .then(|| timestamp.to_string()),
-        is_log_append_time: batch.timestamp_type() == TimestampType::LogAppendTime,
+        is_log_append_time: batch.view.header().timestamp_type() == TimestampType::LogAppendTime,
+        transaction: batch.visibility.mark(),
         ..Default::default()
     }
 }

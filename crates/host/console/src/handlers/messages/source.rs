@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use ottla_client::admin::offsets::{IsolationLevel, OffsetSpec};
+use ottla_client::consume::fetch_with_visibility;
 use ottla_client::failure::{Failure, Outcome, check};
 use ottla_client::{Cluster as Kafka, TopicPartition};
 use ottla_protocol::ErrorCode;
@@ -15,6 +16,7 @@ use ottla_protocol::messages::{FetchRequest, FetchResponse};
 use super::batches;
 use super::forward::{Position, Positions};
 use super::query::{Query, Start};
+use crate::api::OpenTransaction;
 use crate::error::ApiError;
 use crate::handlers::Handled;
 
@@ -62,6 +64,8 @@ pub(super) struct Topic {
     is_tiered: bool,
     /// The available partitions.
     pub(super) bounds: BTreeMap<i32, Bounds>,
+    /// The transactions at which those bounds end.
+    pub(super) open_transactions: Vec<OpenTransaction>,
     errors: BTreeMap<i32, ApiError>,
 }
 
@@ -96,17 +100,13 @@ impl Topic {
             isolation: query.isolation,
             is_tiered,
             bounds,
+            open_transactions: Vec::new(),
             errors,
         };
         for (leader, partitions) in by_leader {
-            let all = partitions.iter().map(|partition| (*partition, OffsetSpec::Earliest));
-            let starts = topic.list_offsets(leader, all.collect()).await;
-            let all = starts.keys().map(|partition| (*partition, OffsetSpec::Latest));
-            for (partition, end) in topic.list_offsets(leader, all.collect()).await {
-                let start = starts.get(&partition).copied().flatten().unwrap_or(0);
-                topic.bounds.insert(partition, Bounds { leader, start, end: end.unwrap_or(start) });
-            }
+            topic.look_up_bounds(leader, &partitions).await;
         }
+        topic.open_transactions.sort_by_key(|open| open.partition);
         match topic.errors.first_key_value() {
             Some((partition, error)) if topic.bounds.is_empty() => {
                 let others = match topic.errors.len() - 1 {
@@ -118,6 +118,31 @@ impl Topic {
                 Err(ApiError::new(error.status, message))
             }
             _ => Ok(topic),
+        }
+    }
+
+    async fn look_up_bounds(&mut self, leader: i32, partitions: &[i32]) {
+        let all = partitions.iter().map(|partition| (*partition, OffsetSpec::Earliest));
+        let starts = self.list_offsets(leader, all.collect(), self.isolation).await;
+        // In this order, a last stable offset below the high watermark proves an open transaction.
+        let all = starts.keys().map(|partition| (*partition, OffsetSpec::Latest));
+        let high_watermarks =
+            self.list_offsets(leader, all.collect(), IsolationLevel::ReadUncommitted).await;
+        let ends = if self.isolation == IsolationLevel::ReadCommitted {
+            let all = high_watermarks.keys().map(|partition| (*partition, OffsetSpec::Latest));
+            self.list_offsets(leader, all.collect(), self.isolation).await
+        } else {
+            high_watermarks.clone()
+        };
+        for (partition, end) in ends {
+            let start = starts.get(&partition).copied().flatten().unwrap_or(0);
+            let end = end.unwrap_or(start);
+            self.bounds.insert(partition, Bounds { leader, start, end });
+            let last = high_watermarks.get(&partition).copied().flatten().unwrap_or(end);
+            if end < last {
+                let open = OpenTransaction { partition, offset: end, hidden_offsets: last - end };
+                self.open_transactions.push(open);
+            }
         }
     }
 
@@ -151,7 +176,7 @@ impl Topic {
             }
         }
         for (leader, wanted) in times {
-            for (partition, offset) in self.list_offsets(leader, wanted).await {
+            for (partition, offset) in self.list_offsets(leader, wanted, self.isolation).await {
                 let offset = offset.or(self.bounds.get(&partition).map(|bounds| bounds.end));
                 positions.extend(offset.map(|offset| (partition, Position::Offset(offset))));
             }
@@ -165,6 +190,7 @@ impl Topic {
         &mut self,
         leader: i32,
         wanted: Vec<(i32, OffsetSpec)>,
+        isolation: IsolationLevel,
     ) -> BTreeMap<i32, Option<i64>> {
         let named =
             |(partition, at): &(i32, _)| (TopicPartition::new(&*self.name, *partition), *at);
@@ -174,7 +200,7 @@ impl Topic {
         }
         let result = match leader {
             ..0 => Err(Failure::Unreachable("the partition is offline".to_owned())),
-            _ => in_time(leader, self.kafka.list_offsets_partial(&wanted, self.isolation)).await,
+            _ => in_time(leader, self.kafka.list_offsets_partial(&wanted, isolation)).await,
         };
         let (found, codes, error) = match result {
             Ok((found, codes)) => (found, codes, None),
@@ -214,7 +240,11 @@ impl Topic {
             topics: vec![topic],
             ..Default::default()
         };
-        let response = self.kafka.call_broker(leader, &request, FETCH_VERSION_MAX).await?;
+        let response = if self.isolation == IsolationLevel::ReadCommitted {
+            self.kafka.call_broker(leader, &request, FETCH_VERSION_MAX).await?
+        } else {
+            fetch_with_visibility(self.kafka.node(leader).await?, &request).await?
+        };
         check("Fetch", response.error_code, None)?;
         Ok(response)
     }
@@ -231,7 +261,8 @@ impl Topic {
         };
         if failure.code() == Some(ErrorCode::OffsetOutOfRange) {
             let wanted = vec![(data.partition_index, OffsetSpec::Earliest)];
-            let start = self.list_offsets(leader, wanted).await.into_values().flatten().next();
+            let starts = self.list_offsets(leader, wanted, self.isolation).await;
+            let start = starts.into_values().flatten().next();
             if let Some(start) = start.filter(|start| *start > offset) {
                 return Ok(Fetched::Deleted(start));
             }

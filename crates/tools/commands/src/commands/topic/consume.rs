@@ -1,9 +1,11 @@
 //! `ottla topic consume` and `ottla topic tail`.
 
+mod marks;
 mod position;
 mod printer;
 mod settings;
 
+use self::marks::Marks;
 use self::printer::{Layout, Printer};
 use super::properties::PropertyArgs;
 use crate::client::Cluster;
@@ -30,6 +32,9 @@ pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic consume orders -o json > orders.jsonl
   ottla topic consume orders --format '%k=%v\\n'
   ottla topic consume orders -g audit --follow    # continuously, in a consumer group
+
+The command skips aborted records, reads each partition up to its first open transaction, and warns
+if that hides records. --read-uncommitted shows all records.
 
 With --group, the command joins the consumer group (classic protocol, range assignor) and starts at
 its committed offsets. It commits every five seconds and on exit, and then leaves the group.";
@@ -65,9 +70,8 @@ pub(crate) struct Args {
     /// Consume as a member of this consumer group
     #[arg(short, long, conflicts_with = "partitions")]
     group: Option<String>,
-    /// Skip aborted records, and read each partition only up to its first open transaction
-    #[arg(long)]
-    read_committed: bool,
+    #[command(flatten)]
+    isolation: Isolation,
     #[command(flatten)]
     pub(super) output: OutputArgs,
 }
@@ -82,11 +86,21 @@ pub(crate) struct TailArgs {
     /// Partitions to read, such as 0,1; may be repeated; all by default
     #[arg(short, long = "partition", value_name = "NUMBER", value_delimiter = ',')]
     partitions: Vec<i32>,
-    /// Skip aborted records, and read each partition only up to its first open transaction
-    #[arg(long)]
-    read_committed: bool,
+    #[command(flatten)]
+    isolation: Isolation,
     #[command(flatten)]
     pub(super) output: OutputArgs,
+}
+
+#[derive(Debug, clap::Args)]
+#[group(multiple = false)]
+struct Isolation {
+    /// Skip aborted records, and read each partition only up to its first open transaction; the default
+    #[arg(long)]
+    read_committed: bool,
+    /// Also print the records of aborted and open transactions, marked as aborted or unstable
+    #[arg(long)]
+    read_uncommitted: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -152,6 +166,7 @@ pub(crate) async fn run(
         progress: Progress::of_count(0),
         jumps: 0,
         has_suggested_decoding: false,
+        marks: Marks::new(&reading),
     };
     read_topics(cluster, &reading, &mut printer).await?;
     // A group's committed offset may have been out of range from the start, which is not a failure.
@@ -169,7 +184,7 @@ pub(crate) async fn tail(
     cluster: &mut Cluster,
     out: &mut Out,
 ) -> Outcome {
-    let TailArgs { topics, count, partitions, read_committed, output } = args;
+    let TailArgs { topics, count, partitions, isolation, output } = args;
     let from = Some(Start::Last(count.into()));
     let args = Args {
         topics,
@@ -180,7 +195,7 @@ pub(crate) async fn tail(
         count: None,
         partitions,
         group: None,
-        read_committed,
+        isolation,
         output,
     };
     run(args, properties, cluster, out).await

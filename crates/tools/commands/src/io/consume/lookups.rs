@@ -77,6 +77,7 @@ impl<'a> Lookups<'a> {
                     Poll::Ready(Ok(bounds)) => {
                         found.starts.extend(bounds.starts);
                         found.ends.extend(bounds.ends);
+                        found.hidden.extend(bounds.hidden);
                     }
                     Poll::Ready(Err(new)) => _ = failure.get_or_insert(new),
                 }

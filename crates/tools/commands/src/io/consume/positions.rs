@@ -1,5 +1,6 @@
 //! Resolves where a consumer starts and ends in each partition.
 
+use super::open_transactions::Hidden;
 use super::subscription::Resolved;
 use super::{ReadOptions, Stop};
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
@@ -46,6 +47,8 @@ pub(super) struct Plan {
 pub(super) struct Bounds {
     pub(super) starts: Offsets,
     pub(super) ends: Offsets,
+    /// The wanted offsets that lie beyond `ends` because of open transactions.
+    pub(super) hidden: Hidden,
 }
 
 impl Plan {
@@ -82,7 +85,7 @@ impl Plan {
         mut cluster: Cluster,
     ) -> Outcome<Bounds> {
         let all: Vec<_> = self.partitions().cloned().collect();
-        let mut bounds = Bounds { starts: self.known, ends: Offsets::new() };
+        let mut bounds = Bounds { starts: self.known, ..Bounds::default() };
         for (partitions, start) in [(self.initial, reading.start), (self.added, Start::Earliest)] {
             if !partitions.is_empty() {
                 bounds
@@ -91,44 +94,44 @@ impl Plan {
             }
         }
         if reading.stop == Stop::AtEnds {
-            bounds.ends = end_positions(reading, &mut cluster, &all).await?;
+            bounds.look_up_ends(reading, &mut cluster, &all).await?;
         }
         Ok(bounds)
     }
 }
 
-/// The end offset of each partition, or the requested end if that comes first.
-async fn end_positions(
-    reading: &ReadOptions,
-    cluster: &mut Cluster,
-    partitions: &[TopicPartition],
-) -> Outcome<Offsets> {
-    let high_watermarks = match (reading.settings.end, reading.isolation) {
-        (Some(_), IsolationLevel::ReadCommitted) => {
-            ends(cluster, partitions, IsolationLevel::ReadUncommitted).await?
+impl Bounds {
+    /// Sets each partition's end to its end offset, or to the requested end if that comes first.
+    async fn look_up_ends(
+        &mut self,
+        reading: &ReadOptions,
+        cluster: &mut Cluster,
+        partitions: &[TopicPartition],
+    ) -> Outcome {
+        // In this order, a last stable offset below the high watermark proves an open transaction.
+        let high_watermarks = ends(cluster, partitions, IsolationLevel::ReadUncommitted).await?;
+        let last_stable = match reading.isolation {
+            IsolationLevel::ReadCommitted => ends(cluster, partitions, reading.isolation).await?,
+            IsolationLevel::ReadUncommitted => Offsets::new(),
+        };
+        let requested = match reading.settings.end {
+            None => Offsets::new(),
+            Some(End::Offset(offset)) => partitions.iter().map(|it| (it.clone(), offset)).collect(),
+            Some(End::Time(millis)) => {
+                cluster.list_offsets_at(partitions, OffsetSpec::Time(millis)).await?
+            }
+        };
+        for (partition, last) in high_watermarks {
+            let wanted = requested.get(&partition).map_or(last, |offset| last.min(*offset));
+            let end = last_stable.get(&partition).map_or(wanted, |stable| wanted.min(*stable));
+            let starts_before = self.starts.get(&partition).is_some_and(|start| *start < wanted);
+            if end < wanted && starts_before {
+                self.hidden.insert(partition.clone(), end..wanted);
+            }
+            self.ends.insert(partition, end);
         }
-        _ => Offsets::new(),
-    };
-    let mut ends = ends(cluster, partitions, reading.isolation).await?;
-    let requested = match reading.settings.end {
-        None => Offsets::new(),
-        Some(End::Offset(offset)) => partitions.iter().map(|it| (it.clone(), offset)).collect(),
-        Some(End::Time(millis)) => {
-            cluster.list_offsets_at(partitions, OffsetSpec::Time(millis)).await?
-        }
-    };
-    for (partition, last) in high_watermarks {
-        let wanted = requested.get(&partition).map_or(last, |offset| last.min(*offset));
-        if let Some(stable) = ends.get(&partition).filter(|stable| **stable < wanted) {
-            print_error(format_args!(
-                "ottla: warning: {partition}: an open transaction ends the output at offset {stable} instead of {wanted}"
-            ));
-        }
+        Ok(())
     }
-    for (partition, offset) in requested {
-        ends.entry(partition).and_modify(|end| *end = offset.min(*end));
-    }
-    Ok(ends)
 }
 
 /// Resolves the start position to an offset in each partition.

@@ -3,8 +3,10 @@
 use ottla_protocol::records::{Record, TimestampType};
 
 use super::OutputArgs;
+use super::marks::Marks;
 use crate::client::TopicPartition;
 use crate::client::consume::{Next, Sink};
+use crate::client::fetched::Batch;
 use crate::client::filter::{Part, RecordFilter};
 use crate::client::text::{escape_json, escape_lines};
 use crate::commands::topic::properties::PropertyArgs;
@@ -38,6 +40,7 @@ pub(super) struct Printer<'a> {
     /// How often a position was out of range.
     pub(super) jumps: u64,
     pub(super) has_suggested_decoding: bool,
+    pub(super) marks: Marks,
 }
 
 impl Layout {
@@ -101,8 +104,13 @@ impl Printer<'_> {
         kind: TimestampType,
     ) -> Outcome {
         let is_terminal = self.out.is_terminal();
+        if matches!(self.layout, Layout::Template(_) | Layout::Fields(_)) {
+            self.marks.warn_of_unmarked(partition, record);
+        }
+        let visibility = self.marks.current;
+        let text = || to_text(partition, record, kind, visibility);
         let item = || {
-            let mut item = to_json(partition, record);
+            let mut item = to_json(partition, record, visibility);
             if self.names_topics
                 && let Some(fields) = item.as_object_mut()
             {
@@ -112,9 +120,9 @@ impl Printer<'_> {
         };
         match &self.layout {
             Layout::Text if self.names_topics => {
-                self.out.line(&format!("{}:{}", partition.topic, to_text(partition, record, kind)))
+                self.out.line(&format!("{}:{}", partition.topic, text()))
             }
-            Layout::Text => self.out.line(&to_text(partition, record, kind)),
+            Layout::Text => self.out.line(&text()),
             Layout::Template(template) => {
                 self.out.raw(&template.render(partition, record, is_terminal))
             }
@@ -157,6 +165,10 @@ impl Sink for Printer<'_> {
 
     fn flush(&mut self) -> Outcome {
         self.out.flush()
+    }
+
+    fn on_visibility(&mut self, partition: &TopicPartition, batch: &Batch<'_>) {
+        self.marks.begin_batch(partition, batch);
     }
 
     fn on_out_of_range(

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Args, position};
+use super::{Args, Isolation, position};
 use crate::client::Cluster;
 use crate::client::admin::offsets::IsolationLevel;
 use crate::commands::topic::properties::{PropertyArgs, agreed};
@@ -18,9 +18,11 @@ pub(super) fn read_options(
 ) -> Outcome<ReadOptions> {
     let file_has = |key, value| file.first(&[key]).is_some_and(|it| it.eq_ignore_ascii_case(value));
     given.set_default("auto.offset.reset", "earliest");
-    if args.read_committed || file_has("isolation.level", "read_committed") {
-        given.set_default("isolation.level", "read_committed");
-    }
+    let Isolation { read_committed, read_uncommitted } = args.isolation;
+    let is_uncommitted =
+        read_uncommitted || (!read_committed && file_has("isolation.level", "read_uncommitted"));
+    let level = if is_uncommitted { "read_uncommitted" } else { "read_committed" };
+    given.set_default("isolation.level", level);
     let named = given.values().text("group.id").map(str::to_owned);
     let group = agreed("--group and group.id", args.group.clone(), named)?;
     if let Some(group) = &group {
@@ -33,9 +35,12 @@ pub(super) fn read_options(
     let (reset, isolation) = (values.start()?, values.isolation());
     let beginning = args.from_beginning.then_some(Start::Earliest);
     agreed("--from-beginning and auto.offset.reset", beginning, Some(reset))?;
-    let committed = args.read_committed.then_some(IsolationLevel::ReadCommitted);
+    let committed = read_committed.then_some(IsolationLevel::ReadCommitted);
     agreed("--read-committed and isolation.level", committed, Some(isolation))?;
+    let uncommitted = read_uncommitted.then_some(IsolationLevel::ReadUncommitted);
+    agreed("--read-uncommitted and isolation.level", uncommitted, Some(isolation))?;
     let mut settings = ConsumerSettings { end: args.until, ..values.consumer()? };
+    settings.fetch.tracks_transactions = true;
     settings.requires_commit &= args.from.is_none();
     let start = args.from.unwrap_or(reset);
     if args.until.is_some_and(|end| position::is_reversed(start, end)) {
