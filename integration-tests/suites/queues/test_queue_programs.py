@@ -51,14 +51,14 @@ def await_letters(broker, topic):
     eventually(f"the dead letters in {topic}", lambda: len(read(broker.address, topic)), len(ORDERS), 120, 1)
 
 
-def check_redrive(broker, letters, origin):
+def check_redrive(broker, letters, origin, *consent):
     """Redrives with the originals, and again without them. Returns the last run's values and warnings."""
     report, errors = ottla(broker.address, "topic", "redrive", letters, "--confirm", origin, "--where", "header.tenant = acme")
     found = [(record["key"], record["value"], record["headers"]) for record in read(broker.address, origin)]
     assert (report["copies"], "warning" in errors) == (0, False)
     assert sorted(found[len(ORDERS):]) == [(key, value, [*headers, ("ottla.redrive.count", b"1")]) for key, value, headers in found[:3]]
     ottla(broker.address, "topic", "trim-prefix", origin, "--offset", len(found), "--execute")
-    report, errors = ottla(broker.address, "topic", "redrive", letters, "--confirm", origin, "--allow-repeats")
+    report, errors = ottla(broker.address, "topic", "redrive", letters, "--confirm", origin, "--allow-repeats", *consent)
     copies = sorted(read(broker.address, origin), key=lambda record: record["key"])
     assert (report["copies"], all(HEADERS[0] in record["headers"] for record in copies)) == (len(ORDERS), True)
     return [record["value"] for record in copies], [line for line in errors.splitlines() if "warning" in line]
@@ -71,7 +71,7 @@ def test_springs_originals_return_and_its_altered_copies_cause_warnings(broker):
         await_letters(broker, "spring-dlt")
         await_letters(broker, "retried-dlt")
     for origin in ("spring", "retried"):
-        values, warnings = check_redrive(broker, f"{origin}-dlt", origin)
+        values, warnings = check_redrive(broker, f"{origin}-dlt", origin, "--allow-loss")
         assert (values[0], sum("Spring's copy" in line for line in warnings)) == (b'{"id":1}', len(ORDERS))
 
 

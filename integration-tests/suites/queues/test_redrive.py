@@ -99,7 +99,10 @@ def test_without_the_original_a_copy_lacks_its_headers_and_a_reference_fails(boo
         ottla(bootstrap, "topic", "trim-prefix", queue.topic, "--offset", 1, "--execute")
     _, errors = redrive(bootstrap, copies.dead_letters, "--confirm", copies.topic, "--where", "header.a != b", code=1)
     assert "needs the application's headers" in errors
-    report, errors = redrive(bootstrap, copies.dead_letters, "--confirm", copies.topic)
+    for words in ["--dry-run"], []:
+        report, errors = redrive(bootstrap, copies.dead_letters, "--confirm", copies.topic, *words, code=1)
+        assert (report["written"], "--allow-loss" in errors, "--skip 0:0" in errors) == (0, True, True)
+    report, errors = redrive(bootstrap, copies.dead_letters, "--confirm", copies.topic, "--allow-loss")
     assert (report["written"], report["without_headers"], "lacks the application's headers" in errors) == (2, 1, True)
     assert [(it["value"], len(it["headers"])) for it in read(bootstrap, copies.topic)] == [(b"new", 3), (b"old", 1), (b"new", 4)]
     report, errors = redrive(bootstrap, references.dead_letters, "--confirm", references.topic, code=1)
@@ -114,7 +117,7 @@ def test_a_record_of_a_recreated_topic_is_not_taken_for_the_original(bootstrap):
     headers = {"__dlq.errors.topic": origin, "__dlq.errors.partition": "0", "__dlq.errors.offset": "0"}
     earlier = int(time.time() * 1000) - 60_000
     produce(bootstrap, letters, [{"value": b"copied", "headers": headers}, {"headers": headers, "timestamp": earlier}])
-    report, errors = redrive(bootstrap, letters, "--confirm", origin, code=1)
+    report, errors = redrive(bootstrap, letters, "--confirm", origin, "--allow-loss", code=1)
     assert (report["without_headers"], "may have been recreated" in errors) == (1, True)
     redrive(bootstrap, letters, "--confirm", origin, "--trust-offsets")
     assert values(bootstrap, origin) == [b"unrelated", b"copied", b"unrelated"]
@@ -151,6 +154,30 @@ def test_markers_are_passed_over_and_aborted_originals_fail_as_one_range(bootstr
     producer.commit_transaction(30)
     until("the commit marker", lambda: values(bootstrap, origin).count(b"open"))
     assert redrive(bootstrap, letters, "--confirm", origin)[0]["written"] == 1
+
+
+@pytest.mark.ottla_only("a mirror topic, which has gaps for aborted records")
+def test_the_copy_of_an_original_in_a_gap_needs_consent(bootstrap):
+    source = Broker().start().address
+    origin, letters = create_topic(source, "gapped"), create_topic(bootstrap, "gapped.dead")
+    producer = Producer({"bootstrap.servers": source, "transactional.id": origin})
+    producer.init_transactions(60)
+    for value, end in [(b"aborted", producer.abort_transaction), (b"committed", producer.commit_transaction)]:
+        producer.begin_transaction()
+        producer.produce(origin, value)
+        producer.flush(30)
+        end(30)
+    with subprocess.Popen([install.ottla(), "mirror", "run", origin, "--from", source, "-b", bootstrap]) as mirror:
+        try:
+            until("the copy", lambda: origin in str(ottla(bootstrap, "topic", "list")) and values(bootstrap, origin))
+        finally:
+            mirror.terminate()
+    ottla(bootstrap, "mirror", "promote", origin, "--force")
+    letter = connect_letter(origin, b"aborted")
+    produce(bootstrap, letters, [{**letter, "headers": [*letter["headers"], ("__connect.errors.offset", "0")]}])
+    report, errors = redrive(bootstrap, letters, "--confirm", origin, code=1)
+    assert (report["written"], "may be an aborted one" in errors) == (0, True)
+    assert redrive(bootstrap, letters, "--confirm", origin, "--allow-loss")[0]["written"] == 1
 
 
 def test_a_run_repeats_what_another_has_written_only_with_its_option(bootstrap):
@@ -201,9 +228,10 @@ def test_springs_records_keep_their_partition_in_the_origin_and_follow_their_key
     headers = [("kafka_dlt-original-topic", origin), ("kafka_dlt-original-partition", struct.pack(">i", 4)),
                ("kafka_dlt-exception-message", "x")]
     produce(bootstrap, letters, [{"key": key, "value": b"v", "headers": [*headers, *HEADERS]} for key in keys])
-    redrive(bootstrap, letters, "--confirm", origin)
+    assert "Spring's copy" in redrive(bootstrap, letters, "--confirm", origin, code=1)[1]
+    redrive(bootstrap, letters, "--confirm", origin, "--allow-loss")
     assert [content(it) for it in read(bootstrap, origin)] == [(4, key, b"v", [*HEADERS, (COUNT, b"1")]) for key in keys]
-    redrive(bootstrap, letters, "--confirm", origin, "--to", other, "--allow-repeats")
+    redrive(bootstrap, letters, "--confirm", origin, "--to", other, "--allow-repeats", "--allow-loss")
     producer = Producer({"bootstrap.servers": bootstrap, "partitioner": "murmur2_random"})
     for key in keys:
         producer.produce(control, b"v", key)

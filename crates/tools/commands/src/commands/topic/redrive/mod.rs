@@ -52,7 +52,8 @@ Anyone who may write to the dead-letter topic can forge them, so you confirm eac
 A run ends at the end offsets that it finds at its start, and the next run continues there. Each
 combination of --to, --group, --where and decoding options has its own progress, and needs
 --allow-repeats for records that a run with another combination may have written. A record that
-fails stops its partition. After a crash, the next run can write up to 100 records a second time.";
+fails stops its partition. So does a dead letter without its original, if its own copy may be altered
+or aborted. After a crash, the next run can write up to 100 records a second time.";
 
 #[derive(Debug, clap::Args)]
 #[command(mut_arg("decode", |decode| {
@@ -89,6 +90,9 @@ pub(crate) struct Args {
     /// Write to a compacted topic, where an old record replaces the newer value of its key
     #[arg(long)]
     allow_compacted: bool,
+    /// Without the original, write a dead letter's own copy even if it may lack headers or fields, or be aborted
+    #[arg(long)]
+    allow_loss: bool,
     /// Write dead letters that a run with another --to, --where or decoding may have written already
     #[arg(long)]
     allow_repeats: bool,

@@ -10,6 +10,7 @@ use ottla_security::Operation;
 use super::letter::Origin;
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::client::consume::RangeReader;
+use crate::client::fetched::Visibility;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, failed};
 
@@ -26,20 +27,14 @@ pub(super) struct Originals {
 pub(super) enum Original {
     Record(Record<'static>, Visibility),
     Marker(Timestamp),
+    /// The offset is outside the log.
     Missing,
+    /// The log has a gap there. Compaction and mirrors leave such gaps for aborted records.
+    Removed,
     /// The dead letter names no offset.
     Unknown,
     /// The user may not read the origin.
     Denied,
-}
-
-/// Whether `read_committed` consumers receive a record.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Visibility {
-    Committed,
-    Aborted,
-    /// The record is transactional, and not below the last stable offset.
-    Undecided,
 }
 
 /// The result of one pass over a partition.
@@ -121,9 +116,17 @@ async fn look_up(
             } else if offset < stable_end {
                 Visibility::Aborted
             } else {
-                Visibility::Undecided
+                Visibility::Unstable
             };
         found.insert(offset, Original::Record(record, visibility));
+    }
+    if offsets.range(..end).any(|offset| !found.contains_key(offset)) {
+        let partitions = std::slice::from_ref(partition);
+        let starts = cluster.list_offsets_at(partitions, OffsetSpec::Earliest).await?;
+        let retained = starts.get(partition).copied().unwrap_or(0)..end;
+        for offset in offsets.iter().filter(|offset| retained.contains(*offset)) {
+            found.entry(*offset).or_insert(Original::Removed);
+        }
     }
     Ok(found)
 }

@@ -48,7 +48,8 @@ pub(super) struct Report {
     copies: u64,
     without_headers: u64,
     serialized_again: u64,
-    unchecked: u64,
+    /// The records that needed `--allow-loss`.
+    inexact: u64,
     markers: u64,
     unconfirmed: u64,
     unmatched: u64,
@@ -135,27 +136,12 @@ impl Report {
 
     fn count_source(&mut self, partition: &TopicPartition, offset: i64, source: Source) {
         self.copies += u64::from(source != Source::Original);
-        let (count, problem) = match source {
-            Source::Original | Source::Copy => return,
-            Source::CopyWithoutHeaders => (
-                &mut self.without_headers,
-                "is gone, so the record lacks the application's headers",
-            ),
-            Source::UncheckedCopy => (
-                &mut self.unchecked,
-                "is not readable by this user, \
-                 so the record is written even if its transaction was aborted",
-            ),
-            Source::SerializedCopy => (
-                &mut self.serialized_again,
-                "is gone, is another record, or is not readable by this user, \
-                 so the record is Spring's copy, which may have other \
-                 bytes or fewer fields",
-            ),
-        };
-        *count += 1;
-        if *count <= WARNINGS_MAX {
-            warn(&format!("warning: the original of offset {offset} of {partition} {problem}"));
+        self.without_headers += u64::from(source == Source::CopyWithoutHeaders);
+        self.serialized_again += u64::from(source == Source::SerializedCopy);
+        let Some(loss) = source.loss() else { return };
+        self.inexact += 1;
+        if self.inexact <= WARNINGS_MAX {
+            warn(&format!("warning: the original of offset {offset} of {partition} {loss}"));
         }
     }
 

@@ -7,7 +7,8 @@ use ottla_protocol::ids::Timestamp;
 use ottla_protocol::records::{EndTxnMarker, Record};
 
 use super::letter::{self, Origin, Writer};
-use super::originals::{Original, Visibility};
+use super::originals::Original;
+use crate::client::fetched::Visibility;
 
 /// How far an original's timestamp may be ahead of its dead letter's. A producer's fast clock looks like a recreated topic;
 /// `--trust-offsets` then overrides this.
@@ -38,6 +39,8 @@ pub(super) enum Source {
     Copy,
     /// The same, although the original may exist and be aborted.
     UncheckedCopy,
+    /// The same, although the original may have been removed because it was aborted.
+    CopyOfRemoved,
     /// The dead letter, which lacks the application's headers.
     CopyWithoutHeaders,
     /// The dead letter, whose writer has serialized the key and the value again.
@@ -51,6 +54,28 @@ pub(super) struct Case<'a> {
     pub(super) original: &'a Original,
     /// `--trust-offsets`.
     pub(super) trusts_offsets: bool,
+}
+
+impl Source {
+    /// What is wrong with the original, and how the record may therefore differ from it; `None` for an exact one.
+    pub(super) const fn loss(self) -> Option<&'static str> {
+        match self {
+            Self::Original | Self::Copy => None,
+            Self::UncheckedCopy => Some(
+                "is not readable without the ACL Read on its topic, so the record may be an aborted one",
+            ),
+            Self::CopyOfRemoved => Some(
+                "was removed by compaction or left out by a mirror, so the record may be an aborted one",
+            ),
+            Self::CopyWithoutHeaders => {
+                Some("is gone, so the record lacks the application's headers")
+            }
+            Self::SerializedCopy => Some(
+                "is gone, is another record, or is not readable without the ACL Read on its topic, so the record is \
+                 Spring's copy, which may have other bytes or fewer fields",
+            ),
+        }
+    }
 }
 
 impl Restored {
@@ -91,7 +116,7 @@ impl Case<'_> {
                         "its original at {place} belongs to an aborted transaction, so a redrive would expose an \
                          aborted record to read_committed consumers"
                     )),
-                    Visibility::Undecided => Verdict::Blocked(format!(
+                    Visibility::Unstable => Verdict::Blocked(format!(
                         "its original at {place} belongs to a transaction that may still be aborted; wait until the \
                      transactions in `ottla txn list` have ended"
                     )),
@@ -114,6 +139,9 @@ impl Case<'_> {
         let source = match self.origin.writer {
             Writer::ShareGroup => Source::CopyWithoutHeaders,
             Writer::Connect if matches!(self.original, Original::Denied) => Source::UncheckedCopy,
+            Writer::Streams | Writer::Connect if matches!(self.original, Original::Removed) => {
+                Source::CopyOfRemoved
+            }
             Writer::Streams | Writer::Connect => Source::Copy,
             Writer::Spring => Source::SerializedCopy,
         };
@@ -193,7 +221,7 @@ mod tests {
             (ShareGroup, &copy, found(b"k", b"other", 5), "CopyWithoutHeaders"),
             (ShareGroup, &copy, Original::Marker(Timestamp(5)), "CopyWithoutHeaders"),
             (ShareGroup, &copy, unseen(Visibility::Aborted), "lost"),
-            (ShareGroup, &reference, unseen(Visibility::Undecided), "blocked"),
+            (ShareGroup, &reference, unseen(Visibility::Unstable), "blocked"),
             (ShareGroup, &reference, found(b"k", b"v", 9000), "blocked"),
             (ShareGroup, &reference, Original::Missing, "lost"),
             (ShareGroup, &reference, Original::Marker(Timestamp(5)), "marker"),
@@ -209,6 +237,7 @@ mod tests {
             (Spring, &altered, unseen(Visibility::Aborted), "lost"),
             (Spring, &altered, Original::Unknown, "SerializedCopy"),
             (Spring, &marker, unseen(Visibility::Aborted), "lost"),
+            (Streams, &copy, Original::Removed, "CopyOfRemoved"),
             (Connect, &copy, Original::Denied, "UncheckedCopy"),
             (ShareGroup, &reference, Original::Marker(Timestamp(9000)), "blocked"),
         ];

@@ -274,6 +274,12 @@ impl Transfer<'_> {
         }
         let target = self.topics.target(origin)?;
         self.topics.check_target(&target, self.cluster).await.map_err(Problem::Target)?;
+        if let Some(loss) = restored.source.loss()
+            && !self.args.allow_loss
+        {
+            let reason = format!("its original {loss}; to write such copies, add --allow-loss");
+            return Err(Failure::Failed(reason).into());
+        }
         let mut record = restored.record;
         let target = self.topics.partition(target, origin, &record, source.partition)?;
         letter::count_redrive(&mut record);
