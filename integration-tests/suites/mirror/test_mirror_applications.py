@@ -1,12 +1,15 @@
 """One application moves while the others continue. What that costs does not depend on the others."""
 
 import itertools
+import re
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
 import pytest
 from confluent_kafka import ShareConsumer
 
+from harness import install
 from harness.mirror import checks, commands
 from harness.mirror.checks import wait_for_offsets_round
 from harness.mirror.commands import between, proxied
@@ -80,12 +83,12 @@ def test_the_requests_of_a_promotion_do_not_grow_with_unrelated_groups(source, d
     assert many - few < 10, f"{few} requests beside 2 groups, and {many} beside 22"
 
 
-def test_a_member_without_commits_prevents_a_promotion_in_each_protocol(new_side, destination, new_mirror, kind):
+def test_a_member_in_each_protocol_and_uncopied_share_state_prevent_a_promotion(new_side, new_mirror, kind):
     def assert_prevented(group):
         assert group in commands.run("promote", "orders", *between(source, destination), "--quiet-ms", 300, code=1).stderr
 
     settings = {f"share.coordinator.state.topic.{key}": 1 for key in ("num.partitions", "replication.factor", "min.isr")}
-    source = new_side("source", [kind], settings=settings).start()
+    source, destination = new_side("source", [kind], settings=settings).start(), new_side("destination", settings=settings).start()
     fill(source, "orders", "other")
     new_mirror("--all", *between(source, destination)).launch()
     checks.wait_for_ends(source, destination, ["orders", "other"])
@@ -98,8 +101,13 @@ def test_a_member_without_commits_prevents_a_promotion_in_each_protocol(new_side
         producer = source.producer()
         until("a record", lambda: source.write("orders", 1, producer=producer) or len(member.poll(0.5)), SECONDS)
         assert_prevented("share-group")
-        commands.promote(source, destination, "other")
-    commands.promote(source, destination, "orders")
+        assert commands.promote(source, destination, "other")["warnings"] == []
+    errors = commands.run("promote", "orders", *between(source, destination), "--quiet-ms", 300, code=1).stderr
+    [start] = re.findall(r"share group share-group is not copied.*\((\d+) in orders-0\)", errors)
+    checks.wait_for_ends(source, destination, ["orders"])
+    words = ["--bootstrap-server", destination.address, "--group", "share-group", "--topic", "orders"]
+    subprocess.run([install.ottla(), "kafka-share-groups", *words, "--reset-offsets", "--to-offset", start, "--execute"], check=True)
+    assert commands.promote(source, destination, "orders")["warnings"] == []
 
 
 def test_a_consumer_moves_before_its_producer(source, destination, new_mirror):

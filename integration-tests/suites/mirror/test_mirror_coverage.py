@@ -121,7 +121,9 @@ def test_a_mirror_without_partitions_still_reports_its_missing_topics(source, de
     assert "b2" in commands.missing("status", "-b", destination.address)
     assert "b2" in failed_promotion(source, destination, "--all")
     source.delete("b2")
-    assert "paymnts" in " ".join(commands.promote(source, destination, "--all")["warnings"])
+    exclusion = commands.suggested(failed_promotion(source, destination, "--all"), "--exclude")
+    assert (exclusion, destination.config("a")["ottla.mirror.state"]) == (["--exclude", "paymnts"], "active")
+    assert commands.promote(source, destination, "--all", *exclusion)["warnings"] == []
 
 
 def test_a_selection_that_matches_nothing_or_too_little_fails_a_planned_promotion(source, destination, start_mirror):

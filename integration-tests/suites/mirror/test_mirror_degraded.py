@@ -189,7 +189,7 @@ def test_promote_moves_a_group_past_a_marker_that_the_destination_has_deleted(so
 
 
 @on_request
-def test_promote_warns_if_the_user_cannot_see_whether_a_coordinator_is_offline(new_side, destination, new_mirror, kind):
+def test_promote_needs_consent_if_the_user_cannot_see_whether_a_coordinator_is_offline(new_side, destination, new_mirror, kind):
     source = new_side("source", [kind] * 2, [kind], settings=AUTHORIZER | {"offsets.topic.replication.factor": 1}).start()
     fill(source, "orders")
     for group in GROUPS:
@@ -198,7 +198,8 @@ def test_promote_warns_if_the_user_cannot_see_whether_a_coordinator_is_offline(n
     source.cluster.brokers[1].stop()
     new_mirror("--all", *between(source, destination)).launch()
     checks.wait_for_ends(source, destination, ["orders"])
-    assert "groups may be missing" in commands.run("promote", "orders", *between(source, destination), "--quiet-ms", 300).stderr
+    assert "may not describe __consumer_offsets" in promotion_error(source, destination)
+    assert "groups may be missing" in " ".join(commands.promote(source, destination, "orders", "--allow-loss")["warnings"])
 
 
 def test_the_purge_of_a_repartition_topic_waits_for_the_group_offsets(source, destination, new_mirror):
@@ -333,10 +334,10 @@ def test_a_stopped_source_broker_blocks_promote_only_as_a_coordinator(new_side, 
     hide(source, "__consumer_offsets")
     source.cluster.brokers[1].stop()
     if replicas == 1:
-        assert "coordinator" in promotion_error(source, destination, "--timeout-ms", 5000).lower()
+        assert "coordinator" in promotion_error(source, destination, "--timeout-ms", 5000, "--allow-loss").lower()
         source.cluster.brokers[1].start()
     assert [source.offsets(group, "orders") for group in GROUPS] == [{0: 7}] * 3
-    commands.promote(source, destination, "orders")
+    commands.promote(source, destination, "orders", "--allow-loss")
     assert [destination.offsets(group, "orders") for group in GROUPS] == [{0: 7}] * 3
 
 

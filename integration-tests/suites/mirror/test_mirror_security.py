@@ -51,7 +51,7 @@ def test_the_documented_permissions_suffice(source, destination, new_mirror):
     assert "password-" not in mirror.output()
 
 
-def test_a_group_that_the_user_cannot_describe_prevents_a_promotion_only_with_offsets(source, destination, new_mirror):
+def test_a_group_that_the_user_cannot_describe_needs_consent_and_with_offsets_prevents_a_promotion(source, destination, new_mirror):
     """ConsumerGroupDescribe fails if the user may not describe one of the group's topics."""
     def join(group):
         member = source.consumer(group, {"group.protocol": "consumer", "auto.offset.reset": "earliest"})
@@ -65,8 +65,9 @@ def test_a_group_that_the_user_cannot_describe_prevents_a_promotion_only_with_of
     checks.wait_for_ends(source, destination, ["orders"])
     with join("unrelated"):
         with join("billing"):
-            assert "billing" in commands.run("promote", "orders", *access, "--quiet-ms", 300, code=1).stderr
-        promoted = commands.report("promote", "orders", *access, "--quiet-ms", 300)
+            assert "billing" in commands.run("promote", "orders", *access, "--quiet-ms", 300, "--allow-loss", code=1).stderr
+        assert "unrelated" in commands.run("promote", "orders", *access, "--quiet-ms", 300, code=1).stderr
+        promoted = commands.report("promote", "orders", *access, "--quiet-ms", 300, "--allow-loss")
     assert "unrelated" in " ".join(promoted["warnings"])
     assert destination.offsets("billing", "orders") == {0: 4}
 
@@ -105,7 +106,11 @@ def test_each_command_warns_of_what_the_permissions_hide(source, destination, ne
     access = ["--from-config", user(source, "reader", [SOURCE_ACLS[0], acl]), "-b", destination.address]
     new_mirror("--all", *access).launch()
     checks.wait_for_ends(source, destination, ["orders"])
-    for words in (["status", *access], ["status", "-b", destination.address], ["promote", "--all", *access, "--quiet-ms", 300],
+    planned = ["promote", "--all", *access, "--quiet-ms", 300]
+    errors = commands.run(*planned, code=1).stderr
+    assert [text for text in [*warnings, "grant", "--allow-loss"] if text not in errors] == []
+    assert destination.config("orders")["ottla.mirror.state"] == "active"
+    for words in (["status", *access], ["status", "-b", destination.address], [*planned, "--allow-loss"],
                   ["promote", "--all", "--force", "-b", destination.address]):
         errors = commands.run(*words).stderr
         assert [warning for warning in warnings if warning not in errors] == [], words

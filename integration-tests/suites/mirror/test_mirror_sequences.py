@@ -1,10 +1,9 @@
 """Drawn migrations with an operator's slips. SEEDS=FIRST..END selects them.
 
-After each planned promotion with exit code 0, the destination has all that was selected, unless a warning has named
-the permissions that may hide it. A migration without a slip succeeds, and no slip deletes a mirrored record.
+After each planned promotion with exit code 0, the destination has all that was selected. A migration without a slip
+succeeds, and no slip deletes a mirrored record.
 """
 
-import json
 import os
 import random
 import time
@@ -47,6 +46,8 @@ def test_seed(seed, new_side, new_mirror, kind):
         source.create(topic, draw.randint(1, 2), {"retention.ms": 7 * DAY_MS})
     acls = [f"read,describe-configs topic {topic}" for topic in TOPICS if topic != slips.get("hidden-topic")]
     acls.append("describe group other" if "hidden-groups" in slips else "describe group *")
+    if "hidden-groups" not in slips:
+        acls.append("describe cluster")
     access = ["--from-config", user(source, "reader", acls), "-b", destination.address]
     if "source-goes-back" in slips:
         source.take_snapshot()
@@ -78,19 +79,15 @@ def test_seed(seed, new_side, new_mirror, kind):
         if done.returncode:
             assert is_harmful(slips, selected), "a correct migration has failed"
             continue
-        warnings = " ".join(json.loads(done.stdout)["warnings"])
         for topic in {"eu-a": ["eu-a"], "eu-[ab]": EUROPE[:2], "--all": selected}[stage[-1]]:
-            if topic == slips.get("hidden-topic") and "topics may be missing" in warnings:
-                continue
             assert topic in destination.topics() and destination.read([topic]) == records[topic], f"{topic} lacks records"
-            if "hidden-groups" not in slips or "groups may be missing" not in warnings:
-                assert destination.offsets(f"readers-{topic}", topic) == {0: 4}, f"{topic} lacks its group's offset"
+            assert destination.offsets(f"readers-{topic}", topic) == {0: 4}, f"{topic} lacks its group's offset"
     for topic in copied:
         assert destination.read([topic]) == records[topic], f"{topic} has lost mirrored records"
 
 
 def is_harmful(slips, selected):
-    """Whether a promotion may fail. Hidden groups cause only a warning."""
-    if slips.keys() & {"no-matching-group", "source-goes-back"}:
+    """Whether a promotion may fail. The promotion's `--all` also selects a hidden topic that the mirror leaves out."""
+    if slips.keys() & {"hidden-groups", "hidden-topic", "no-matching-group", "source-goes-back"}:
         return True
-    return any(topic in selected for slip, topic in slips.items() if slip != "hidden-groups")
+    return any(topic in selected for topic in slips.values())

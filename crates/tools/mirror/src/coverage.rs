@@ -26,6 +26,9 @@ pub struct Coverage {
     pub missing_topics: Vec<MissingTopic>,
     /// Why further topics or groups may be missing.
     pub warnings: Vec<String>,
+    /// Those of the warnings that stop a planned promotion.
+    #[serde(skip)]
+    pub(crate) losses: Vec<String>,
 }
 
 /// A selected topic without a copy.
@@ -153,9 +156,13 @@ impl Coverage {
             if found.errors.contains_key(name) || found.topics.contains_key(name) {
                 self.missing_topics.push(MissingTopic::new(name, inventory, false));
             } else {
-                self.warnings.push(format!(
-                    "the mirror selects topic {name}, which the source does not have"
-                ));
+                let loss = format!(
+                    "the mirror selects topic {name}, which the source does not have; correct that name in the \
+                     mirror's arguments, or add `--exclude {}`",
+                    pattern_of([name.as_str()])
+                );
+                self.warnings.push(loss.clone());
+                self.losses.push(loss);
             }
         }
         Ok(())

@@ -28,10 +28,13 @@ pub(crate) async fn warnings(
 ) -> Vec<String> {
     let mut source = source.fork();
     source.target.timeout = source.target.timeout.min(TIMEOUT);
-    let may_describe_cluster = source.may_describe_cluster().await.unwrap_or(false);
+    let permission = source.may_describe_cluster().await;
+    let may_describe_cluster = matches!(permission, Ok(true));
+    let doubt = permission.err().map(|it| format!(" (failed to check that permission: {it})"));
+    let doubt = doubt.unwrap_or_default();
     let mut warnings = Vec::new();
     if needs_groups && !may_describe_cluster && !source.has_group_wildcard().await {
-        warnings.push(HIDDEN_GROUPS.to_owned());
+        warnings.push(format!("{HIDDEN_GROUPS}{doubt}"));
     }
     if topics.others.is_empty() {
         // A request for a named topic fails if it is denied.
@@ -48,7 +51,7 @@ pub(crate) async fn warnings(
             Err(failure) => warnings.push(format!("failed to check for hidden topics: {failure}")),
         }
     } else if !source.has_topic_and_group_wildcards().await {
-        warnings.push(HIDDEN_TOPICS.to_owned());
+        warnings.push(format!("{HIDDEN_TOPICS}{doubt}"));
     }
     warnings
 }

@@ -7,6 +7,7 @@
 mod forced;
 mod history;
 mod planned;
+mod share_groups;
 mod source;
 
 use std::collections::BTreeMap;

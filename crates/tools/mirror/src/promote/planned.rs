@@ -10,7 +10,7 @@ use ottla_protocol::mirror::MirrorState::{Active, Promoting};
 
 use super::history::stopped;
 use super::source::IdleSource;
-use super::{POLL_INTERVAL, Promoter, Report};
+use super::{POLL_INTERVAL, Promoter, Report, share_groups};
 use crate::checkpoint::{Cause, Promotion};
 use crate::groups::{self, Commits, Listing, Query};
 use crate::inventory::Inventory;
@@ -30,8 +30,26 @@ pub struct Plan {
     pub quiet: Duration,
     /// How long a mirror may take to copy the last records.
     pub wait: Duration,
+    /// Whether to continue although groups or topics may be left behind.
+    pub allows_loss: bool,
     /// Prints a line of progress.
     pub log: fn(&str),
+}
+
+impl Plan {
+    /// Fails if the user has not accepted that groups or topics may be left behind.
+    fn check_losses(&self, losses: &[String]) -> Outcome {
+        if self.allows_loss || losses.is_empty() {
+            return Ok(());
+        }
+        for loss in losses {
+            (self.log)(&format!("ottla: {loss}"));
+        }
+        Err(failed(
+            "nothing was promoted, because the groups or topics above may be left behind; resolve that, or add \
+             --allow-loss to accept it",
+        ))
+    }
 }
 
 /// Promotes the topics once the source is idle and completely copied. If it is not, they stay mirror topics.
@@ -55,7 +73,8 @@ pub async fn planned(
         warnings.push(format!("the source's topic {name} has no mirror topic{reason}"));
     }
     warnings.extend(coverage.warnings);
-    warnings.extend(visibility::warnings(source, &plan.topics, !plan.groups.is_empty()).await);
+    let hidden = visibility::warnings(source, &plan.topics, !plan.groups.is_empty()).await;
+    warnings.extend_from_slice(&hidden);
     if promoter.topics.is_empty() {
         return Ok(promoter.report);
     }
@@ -68,9 +87,11 @@ pub async fn planned(
     // An interrupted promotion leaves the mirror paused. Resume it, because the source may have changed since.
     promoter.set_state(Promoting, Some(Active)).await?;
     let idle = promoter.read_source(source, plan).await?;
+    // One error names all losses, because one option accepts them all.
+    plan.check_losses(&[coverage.losses, hidden, idle.losses.clone()].concat())?;
     (plan.log)(&format!("checking that the source stays idle for {:?}", plan.quiet));
     tokio::time::sleep(plan.quiet).await;
-    promoter.read_source(source, plan).await?.check_unchanged_since(&idle)?;
+    promoter.check_still_idle(source, &idle, plan).await?;
     promoter.await_records(&idle, plan).await?;
     if let Err(failure) = promoter.hand_over(source, &idle, plan).await {
         if let Err(failure) = promoter.set_state(Promoting, Some(Active)).await {
@@ -84,9 +105,24 @@ pub async fn planned(
 }
 
 impl Promoter<'_> {
-    async fn read_source(&self, source: &mut Cluster, plan: &Plan) -> Outcome<IdleSource> {
+    async fn read_source(&mut self, source: &mut Cluster, plan: &Plan) -> Outcome<IdleSource> {
         let query = Query { groups: &plan.groups, topics: &self.selection, require_stable: true };
-        IdleSource::read(source, &self.topics, query).await
+        let mut idle = IdleSource::read(source, &self.topics, query).await?;
+        let groups = &idle.share_groups;
+        let left = share_groups::losses(source, self.destination, groups, &self.topics).await;
+        idle.losses.extend(left);
+        Ok(idle)
+    }
+
+    async fn check_still_idle(
+        &mut self,
+        source: &mut Cluster,
+        earlier: &IdleSource,
+        plan: &Plan,
+    ) -> Outcome {
+        let idle = self.read_source(source, plan).await?;
+        idle.check_unchanged_since(earlier)?;
+        plan.check_losses(&idle.losses)
     }
 
     async fn await_records(&mut self, source: &IdleSource, plan: &Plan) -> Outcome {
@@ -162,8 +198,8 @@ impl Promoter<'_> {
             self.check_rejected(group, commits, &rejected).await?;
             self.report.groups.push(group.clone());
         }
-        self.report.warnings.extend_from_slice(&idle.warnings);
-        self.read_source(source, plan).await?.check_unchanged_since(idle)?;
+        self.report.warnings.extend(idle.losses.iter().chain(&idle.unchecked).cloned());
+        self.check_still_idle(source, idle, plan).await?;
         let promotions = self.topics.iter().map(|(name, topic)| {
             let ends =
                 idle.ends.range(TopicPartition::new(name, 0)..=TopicPartition::new(name, i32::MAX));

@@ -18,8 +18,12 @@ pub(super) struct IdleSource {
     pub(super) offsets: BTreeMap<String, Commits>,
     /// The groups whose offsets the user may not read.
     pub(super) denied: Vec<String>,
-    /// The groups and records that may be left behind.
-    pub(super) warnings: Vec<String>,
+    /// The selected share groups, whatever their topics.
+    pub(super) share_groups: Vec<String>,
+    /// Why groups may be left behind.
+    pub(super) losses: Vec<String>,
+    /// A warning if the source does not tell its log end offsets.
+    pub(super) unchecked: Option<String>,
 }
 
 impl IdleSource {
@@ -38,18 +42,13 @@ impl IdleSource {
             let listing = list_groups(source, query).await?;
             let hidden = check_no_members(source, &listing, query).await?;
             let share_groups = listing.groups.iter().filter(|(_, it)| is_share_group(it));
-            let warnings = share_groups.map(|(_, group)| {
-                format!(
-                    "the state of share group {} is not copied; set its start offsets with `kafka-share-groups \
-                     --reset-offsets` before its consumers start",
-                    group.group_id
-                )
+            let share_groups = share_groups.map(|(_, it)| it.group_id.to_string()).collect();
+            let doubt = listing.doubt.as_ref().map(|it| {
+                format!("source: {it}; grant Describe on that topic, or wait for the brokers")
             });
-            let warnings = warnings
-                .chain(listing.doubt.as_ref().map(|it| format!("source: {it}")))
-                .chain([listing.denial(), hidden, unchecked].into_iter().flatten())
-                .collect();
-            Ok(Self { ends, offsets: listing.offsets, denied: listing.denied, warnings })
+            let losses = [doubt, listing.denial(), hidden].into_iter().flatten().collect();
+            let Listing { offsets, denied, .. } = listing;
+            Ok(Self { ends, offsets, denied, share_groups, losses, unchecked })
         })
         .await
     }
@@ -134,7 +133,7 @@ async fn list_groups(source: &mut Cluster, query: Query<'_>) -> Outcome<Listing>
     Ok(listing)
 }
 
-/// Fails if a group with members has offsets on the topics, or is assigned one. Returns a warning for the groups
+/// Fails if a group with members has offsets on the topics, or is assigned one. Describes the groups
 /// without such offsets whose assignment ACLs hide.
 async fn check_no_members(
     source: &mut Cluster,
@@ -158,8 +157,8 @@ async fn check_no_members(
     }
     Ok(name_some(&hidden).map(|groups| {
         format!(
-            "group {groups} has members on the source, and ACLs hide whether they read these topics; if they do, \
-             move them too"
+            "group {groups} has members on the source, and ACLs hide whether they read these topics; grant \
+             Describe on that group and on its topics, or select the groups with --groups"
         )
     }))
 }

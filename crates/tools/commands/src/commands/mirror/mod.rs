@@ -83,7 +83,8 @@ enum Command {
     /// Make mirror topics writable, and end their mirroring
     ///
     /// Stop the topics' producers and consumers on the source first, and restart them on the destination
-    /// afterwards. Repeat the command after an interruption.
+    /// afterwards. Repeat the command after an interruption. Without --force, it promotes nothing if groups or
+    /// topics may be left behind.
     #[command(groups = [one_of("selection", &TOPICS), one_of("source", &SOURCE).arg("force")])]
     Promote(PromoteArgs),
 }
@@ -143,6 +144,9 @@ struct PromoteArgs {
     /// Do not contact the source: records that are not mirrored are left behind, which can split a transaction
     #[arg(long)]
     force: bool,
+    /// Promote even if groups or topics may be left behind, such as share groups or those that ACLs hide
+    #[arg(long, conflicts_with = "force")]
+    allow_loss: bool,
     /// How long the source's end offsets must stay unchanged, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 5000, conflicts_with = "force")]
     quiet_ms: u64,
@@ -232,8 +236,14 @@ pub(crate) fn run(MirrorArgs { common, command }: &MirrorArgs) -> Outcome {
             } else {
                 let (quiet, wait) =
                     (Duration::from_millis(args.quiet_ms), Duration::from_millis(args.wait_ms));
-                let plan =
-                    promote::Plan { topics, groups, quiet, wait, log: |line| print_error(line) };
+                let plan = promote::Plan {
+                    topics,
+                    groups,
+                    quiet,
+                    wait,
+                    allows_loss: args.allow_loss,
+                    log: |line| print_error(line),
+                };
                 promote::planned(destination, &mut args.source.connect(common).await?, &plan)
                     .await?
             };
