@@ -55,6 +55,8 @@ def stalled_update(release: Release, remedy: list[str] | None = None) -> None:
     with release.load(), release.at_most_one_pod_down():
         release.upgrade(f"--set-json 'brokers.resources.limits={json.dumps({resource: 1})}'")
         release.wait("a pending pod", lambda: "Unschedulable" in json.dumps(release.pods().get("kafka-1")), True)
+        second = release.attempt("helm upgrade kafka $CHART --reuse-values --set-string image.tag=next")
+        assert second.returncode != 0 and "while kafka-1 is down" in second.stdout, second.stdout
         release.type(remedy or manual.commands(GUIDE, "A stalled update"))
         release.run("kubectl rollout status statefulset/kafka")
         release.settle()

@@ -83,6 +83,8 @@ def fail(release: Release) -> None:
 
 def correct_the_failure(release: Release) -> None:
     """The next upgrade keeps the other values of the failed one."""
+    undoing = release.attempt("helm upgrade kafka $CHART --reuse-values")
+    assert undoing.returncode != 0 and "would undo" in undoing.stdout, undoing.stdout
     *steps, last = manual.commands(GUIDE, "A failed upgrade")
     release.type(steps)
     values = release.directory / "failed.yaml"

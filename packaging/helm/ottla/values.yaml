@@ -60,8 +60,8 @@ controllers:
   # 1, 3 or 5. Fixed.
   replicas: 3
   # Whether controllers on empty volumes may create the cluster. With 3 or 5 controllers, set it to false after the first start;
-  # that restarts no pod.
-  bootstrap: true
+  # that restarts no pod. null: true, until a `helm upgrade` finds a ready controller.
+  bootstrap: null
   # `static` exists for clusters created from docker/kubernetes.yaml. Fixed.
   quorum: dynamic
   # The rest applies to dedicated controllers only.
@@ -186,11 +186,14 @@ provisioning:
   passwordSecretNames: []
   # When the Job gives up, including its wait for the rollout. Helm stops waiting after its own --timeout.
   timeoutSeconds: 3600
-  # Also for the pod of `helm test`.
+  # The rest also applies to the pod of `helm test`.
   resources:
     requests:
       cpu: 50m
       memory: 64Mi
+  # A service mesh's sidecar can keep these pods from completing. Exclude them, as with {sidecar.istio.io/inject: "false"}.
+  podLabels: {}
+  podAnnotations: {}
 
 # Only the cluster's pods reach the controller and internal ports. The external listener is open to all.
 networkPolicy:
@@ -219,9 +222,12 @@ serviceAccount:
   annotations: {}
 
 # How long an updated pod must run before the next one stops. Keep it above the TTL of the cluster's DNS records.
-# A broker spends up to 35 s of it not ready, so that evictions wait too; a change of that part restarts the pods.
+# A node spends up to 35 s of it not ready, so that evictions wait too; a change of that part restarts the pods.
 minReadySeconds: 40
 terminationGracePeriodSeconds: 60
+# `helm upgrade` fails if it would restart a ready pod while another is down, or undo a failed upgrade. To proceed anyway, set this to
+# the release revision that the error names. It has no effect on later revisions.
+skipRolloutCheck: 0
 
 # These defaults meet the Pod Security level `restricted`.
 podSecurityContext:

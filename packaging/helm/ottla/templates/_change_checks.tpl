@@ -31,12 +31,8 @@ annotations on the volume claim templates, which are immutable.
 {{- if and $claims (not $isInstalled) (eq .Values.controllers.quorum "dynamic") -}}
 {{- include "ottla.check.reinstallation" (dict "root" . "claims" $claims) -}}
 {{- end -}}
-{{- if and .Values.controllers.bootstrap (eq .Values.controllers.quorum "dynamic") -}}
-{{- range (include "ottla.lookup" (dict "root" . "version" "v1" "kind" "ConfigMap") | fromJson).items -}}
-{{- if and (eq .metadata.name $name) (eq (dig "data" "initial-controllers" "absent" .) "") -}}
-{{- fail "controllers.bootstrap=true would let empty controllers create the cluster again; keep it false or, if the cluster never started, uninstall the release and install it again" -}}
-{{- end -}}
-{{- end -}}
+{{- if and .Values.controllers.bootstrap (eq .Values.controllers.quorum "dynamic") (include "ottla.hasStoppedBootstrapping" .) -}}
+{{- fail "controllers.bootstrap=true would let empty controllers create the cluster again; set it to false or, if the cluster never started, uninstall the release and install it again" -}}
 {{- end -}}
 {{- end -}}
 
@@ -106,8 +102,9 @@ annotations on the volume claim templates, which are immutable.
 {{- fail (printf "the claim %s may belong to a static quorum; keep controllers.quorum=static or, if you created the claim for this cluster, annotate it with ottla/identity=%q" $claim (include "ottla.identity" $.root)) -}}
 {{- end -}}
 {{- end -}}
+{{- $bootstraps := include "ottla.bootstraps" .root -}}
 {{- range include "ottla.voters" .root | fromYamlArray -}}
-{{- if and $controllers.bootstrap (not (hasKey $.claims (print "data-" .pod))) -}}
+{{- if and $bootstraps (not (hasKey $.claims (print "data-" .pod))) -}}
 {{- $remedy := ternary "restore that claim" "set controllers.bootstrap=false" (eq (int $controllers.replicas) 1) -}}
 {{- fail (printf "the claim data-%s is missing, so its controller could create an empty cluster beside the data on the other claims; %s or, for a new cluster, delete the others" .pod $remedy) -}}
 {{- end -}}

@@ -10,6 +10,7 @@
 {{- include "ottla.check.config" . -}}
 {{- include "ottla.check.provisioning" . -}}
 {{- include "ottla.check.running" . -}}
+{{- include "ottla.check.rollout" . -}}
 {{- end -}}
 
 {{/* Fails if one of `keys` is set in `values`. Also takes their `prefix`, and the `condition` under which they apply. */}}
@@ -40,17 +41,18 @@
 {{- include "ottla.check.unused" (dict "values" $controllers "prefix" "controllers." "keys" $keys "condition" "controllers.dedicated=true") -}}
 {{- include "ottla.check.unused" (dict "values" $controllers.storage "prefix" "controllers.storage." "keys" (list "size" "className") "condition" "controllers.dedicated=true") -}}
 {{- end -}}
-{{- if and (eq $controllers.quorum "static") (or $controllers.dedicated .Values.tls.enabled .Values.sasl.enabled (not $controllers.bootstrap)) -}}
+{{- $forbidsBootstrap := eq (toString $controllers.bootstrap) "false" -}}
+{{- if and (eq $controllers.quorum "static") (or $controllers.dedicated .Values.tls.enabled .Values.sasl.enabled $forbidsBootstrap) -}}
 {{- fail "controllers.quorum=static supports neither dedicated controllers, TLS, SASL nor controllers.bootstrap=false; use `dynamic` for a new cluster" -}}
 {{- end -}}
-{{- if and (eq (int $controllers.replicas) 1) (not $controllers.bootstrap) -}}
+{{- if and (eq (int $controllers.replicas) 1) $forbidsBootstrap -}}
 {{- fail "controllers.bootstrap=false has no effect with one controller, which creates a cluster whenever its volume is empty; remove the value" -}}
 {{- end -}}
 {{- if and $controllers.dedicated (get .Values.brokers.config "min.insync.replicas") -}}
 {{- fail "brokers.config: min.insync.replicas has no effect, because the controllers set the cluster's default; move it to `config`" -}}
 {{- end -}}
 {{- $selector := (include "ottla.sets" . | fromYaml).brokers.selector -}}
-{{- range $labels := list .Values.commonLabels .Values.brokers.podLabels $controllers.podLabels .Values.serviceMonitor.labels -}}
+{{- range $labels := list .Values.commonLabels .Values.brokers.podLabels $controllers.podLabels (.Values.provisioning).podLabels .Values.serviceMonitor.labels -}}
 {{- range $key, $_ := $labels -}}
 {{- if or (hasKey $selector $key) (has $key (list "topology.kubernetes.io/zone" "ottla/revision" "ottla/hook")) -}}
 {{- fail (printf "the label %s selects or places the pods; remove it from commonLabels, podLabels and serviceMonitor.labels" $key) -}}
@@ -233,6 +235,8 @@
 {{- fail (printf "%s: YAML has read an argument as the number %s, which may have changed it; put it in quotes" $place $word) -}}
 {{- else if eq $word "--dry-run" -}}
 {{- fail (printf "%s: with --dry-run, the Job would succeed without doing anything; remove it" $place) -}}
+{{- else if regexMatch "^--allow-loss(=|$)" $word -}}
+{{- fail (printf "%s: --allow-loss would consent to a loss in every later upgrade too; remove it, and add the --replaces option that the Job's error prints" $place) -}}
 {{- else if and (eq $command "topic alter") (regexMatch "^(-u|--unset)" $word) -}}
 {{- fail (printf "%s: %s deletes a setting; set the wanted value instead" $place $word) -}}
 {{- else if and (has $word (list "compact" "delete")) (contains "cleanup.policy=" $previous) -}}

@@ -1,6 +1,6 @@
 {{/* The labels of a hook's pod. The nodes' Services, disruption budgets and NetworkPolicy must not select it. */}}
 {{- define "ottla.hook.labels" -}}
-{{- merge (dict "ottla/hook" (include "ottla.name" .)) .Values.commonLabels | toYaml -}}
+{{- merge (dict "ottla/hook" (include "ottla.name" .)) ((.Values.provisioning).podLabels | default dict) .Values.commonLabels | toYaml -}}
 {{- end -}}
 
 {{/* The fields of a hook's pod, except its containers and volumes. */}}

@@ -32,14 +32,22 @@
 {{- end }}
 {{- end -}}
 
+{{/*
+Not empty if the pods carry their revision as a label. Users edit docker/kubernetes.yaml, so its hash would be wrong, and a takeover
+would restart the pods.
+*/}}
+{{- define "ottla.hasRevisionLabel" -}}
+{{- if or (eq .Values.controllers.quorum "dynamic") (.Values.provisioning).enabled }}true{{ end -}}
+{{- end -}}
+
 {{/* Each further template takes root, role and set. */}}
 
 {{/*
-The first seconds of minReadySeconds, for which a broker is not ready. Evictions wait for readiness, but not for minReadySeconds.
-The limit outlasts the usual DNS cache of 30 s.
+The first seconds of minReadySeconds, for which a node is not ready. Evictions wait for readiness, but not for minReadySeconds, and so
+do updates before Kubernetes 1.34. The limit outlasts the usual DNS cache of 30 s.
 */}}
 {{- define "ottla.readinessDelay" -}}
-{{- if and .set.isBroker (gt (include "ottla.brokerCount" .root | int) 1) -}}
+{{- if gt (int .set.replicas) 1 -}}
 {{- min 35 (int .root.Values.minReadySeconds) -}}
 {{- end -}}
 {{- end -}}

@@ -10,7 +10,7 @@ metadata:
   {{- include "ottla.metadata" (dict "root" . "name" $name) | nindent 2 }}
 data:
   {{- $initial := list }}
-  {{- if and $values.controllers.bootstrap (eq $values.controllers.quorum "dynamic") }}
+  {{- if and (eq $values.controllers.quorum "dynamic") (include "ottla.bootstraps" .) }}
   {{- range $voters }}
   {{- $directoryId := include "ottla.uuid" (printf "%s/%s" (include "ottla.clusterId" $) .id) }}
   {{- $initial = append $initial (printf "%s@%s.%s:9093:%s" .id .host $domain $directoryId) }}

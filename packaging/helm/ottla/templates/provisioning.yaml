@@ -54,6 +54,10 @@ spec:
     metadata:
       labels:
         {{- include "ottla.hook.labels" . | nindent 8 }}
+      {{- with $own.podAnnotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
     spec:
       {{- include "ottla.hook.pod" . | nindent 6 }}
       containers:

@@ -1,14 +1,18 @@
 {{- include "ottla.check" . }}
 {{- $values := .Values }}
+{{- $hasRevisionLabel := include "ottla.hasRevisionLabel" . }}
 {{- range $role, $set := include "ottla.sets" . | fromYaml }}
 {{- $own := get $values $role }}
 {{- $context := dict "root" $ "role" $role "set" $set }}
 {{- $volumes := include "ottla.volumes" $context | fromYamlArray }}
+{{- $revision := include "ottla.revision" $context }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  {{- include "ottla.metadata" (dict "root" $ "name" $set.name "labels" $set.selector) | nindent 2 }}
+  {{- /* Without the pods' label, this tells the next upgrade whether it restarts them. */}}
+  {{- $annotations := $hasRevisionLabel | empty | ternary (dict "ottla/unlabelled-revision" $revision) dict }}
+  {{- include "ottla.metadata" (dict "root" $ "name" $set.name "labels" $set.selector "annotations" $annotations) | nindent 2 }}
 spec:
   serviceName: {{ $set.service }}
   replicas: {{ $set.replicas }}
@@ -27,9 +31,8 @@ spec:
     metadata:
       labels:
         {{- $labels := merge dict $set.selector $own.podLabels $values.commonLabels }}
-        {{- /* Users edit docker/kubernetes.yaml, so its hash would be wrong, and a takeover would restart the pods. */}}
-        {{- if or (eq $values.controllers.quorum "dynamic") ($values.provisioning).enabled }}
-        {{- $_ := set $labels "ottla/revision" (include "ottla.revision" $context) }}
+        {{- if $hasRevisionLabel }}
+        {{- $_ := set $labels "ottla/revision" $revision }}
         {{- end }}
         {{- toYaml $labels | nindent 8 }}
       {{- include "ottla.pod" $context }}

@@ -8,9 +8,8 @@ metadata:
   labels:
     {{- include "ottla.hook.labels" . | nindent 4 }}
   annotations:
-    helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation
-    helm.sh/hook-output-log-policy: hook-failed
+    {{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation" "helm.sh/hook-output-log-policy" "hook-failed" }}
+    {{- merge $hook ((.Values.provisioning).podAnnotations | default dict) | toYaml | nindent 4 }}
 spec:
   {{- include "ottla.hook.pod" . | nindent 2 }}
   containers:
