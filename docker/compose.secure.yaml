@@ -7,6 +7,8 @@
 # node1:29092,node2:29092,node3:29092.
 # The console is at http://localhost:9644, 9645 and 9646. Log in as admin. It has no TLS, and other containers of
 # the network can read its metrics.
+#
+# `down --volumes` also deletes the data of compose.cluster.yaml, unless this cluster has its own project: pass -p NAME.
 x-node: &node
   image: ottla:dev
   # The image is built locally. Remove this line to use one from a registry.

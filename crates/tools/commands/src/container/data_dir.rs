@@ -84,16 +84,35 @@ pub(super) fn complete(
              KAFKA_LOG_DIRS={other}"
         ));
     }
-    let is_volume = |dir: &&String| !TEMPORARY.contains(&dir.as_str()) && state(dir).is_mounted;
-    if let Some(volume) = vendors.iter().find(is_volume)
-        && !dirs.iter().any(|dir| state(dir).is_mounted)
-    {
-        notes.push(format!(
-            "{chosen} is not on a volume, so its data is deleted with the container; to use the \
-             mounted volume, set KAFKA_LOG_DIRS={volume}"
-        ));
-    }
+    notes.extend(missing_volume(settings, &vendors, state));
     notes
+}
+
+/// The warning for a node that keeps its data in the container's own file system. The image
+/// declares no volume, because one would hide the data of those who mount a parent directory.
+fn missing_volume(
+    settings: &Settings,
+    vendors: &[String],
+    state: &dyn Fn(&str) -> DirState,
+) -> Option<String> {
+    let mut dirs = list(settings, "metadata.log.dir");
+    let stores_only_metadata = list(settings, "process.roles") == ["controller"];
+    if dirs.is_empty() || !stores_only_metadata {
+        dirs = configured(settings);
+    }
+    if dirs.iter().any(|dir| state(dir).is_mounted) {
+        return None;
+    }
+    let is_volume = |dir: &&String| !TEMPORARY.contains(&dir.as_str()) && state(dir).is_mounted;
+    let remedy = match vendors.iter().find(is_volume) {
+        Some(volume) => format!("to use the mounted volume, set KAFKA_LOG_DIRS={volume}"),
+        None => "to keep the data, stop the container, copy that directory to a volume, and mount \
+                 the volume there. If Confluent's or Apache's image ran here before, its data may \
+                 be in an anonymous volume, which this image does not attach; mount that instead"
+            .to_owned(),
+    };
+    let dirs = dirs.join(",");
+    Some(format!("{dirs} is not on a volume, so its data is deleted with the container; {remedy}"))
 }
 
 /// The data directories that the settings name.
@@ -210,12 +229,16 @@ mod tests {
     fn existing_data_wins_then_a_volume_then_the_variable() {
         // Variables, directories with data, mount points, the choice, and a part of the note.
         for row @ (variables, data, mounts, want, note) in [
-            ("", "", "", DEFAULT, ""),
+            ("", "", "", DEFAULT, "anonymous volume"),
+            ("", DEFAULT, "", DEFAULT, "copy that directory to a volume"),
+            ("", "", "/var", DEFAULT, ""),
+            ("KAFKA_METADATA_LOG_DIR=/m", "", "/m", DEFAULT, "not on a volume"),
+            ("KAFKA_METADATA_LOG_DIR=/m KAFKA_PROCESS_ROLES=controller", "", "/m", DEFAULT, ""),
             ("", "", "/bitnami", BITNAMI, ""),
             ("", "/tmp/kafka-logs", "/bitnami", "/tmp/kafka-logs", "not on a volume"),
             ("NODE_ID=2", "", "/tmp /kafka", "/kafka/data/2", ""),
             ("", "/tmp/kafka-logs", "/tmp /kafka", "/tmp/kafka-logs", ""),
-            ("KAFKA_LOG_DIR=/d", "", "", "/d", ""),
+            ("KAFKA_LOG_DIR=/d", "", "", "/d", "/d is not on a volume"),
             ("KAFKA_LOG_DIR=/d", "", "/d /var", "/d", ""),
             ("KAFKA_LOG_DIR=/d,/e", "/d", "/d /var", "/d,/e", ""),
             ("KAFKA_LOG_DIR=/d", DEFAULT, "/d", DEFAULT, "already has data"),
