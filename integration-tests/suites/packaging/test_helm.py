@@ -164,9 +164,9 @@ def test_an_upgrade_does_not_undo_a_failed_one(staged: StagedRelease, tmp_path: 
 def test_a_failed_upgrade_from_a_chart_without_a_record_is_not_undone(staged: StagedRelease) -> None:
     staged.install()
     staged.run("kubectl", "delete", "configmap", "kafka.rollout")
-    staged.fail_in_the_hook("--reuse-values", NEXT_IMAGE)
-    assert "may undo its values of image.tag;" in staged.rejection()
-    assert not staged.rejection(NEXT_IMAGE)
+    staged.fail_in_the_hook("--reuse-values", NEXT_IMAGE, "--set=controllers.bootstrap=true")
+    assert "may undo its values of config.num.partitions, image.tag;" in staged.rejection(r"--set=config.num\.partitions=2")
+    assert not staged.rejection(NEXT_IMAGE, "--set=brokers.priorityClassName=a"), "a value may be the default of a newer chart"
 
 
 def test_bootstrapping_ends_once_an_upgrade_has_seen_a_ready_controller(staged: StagedRelease) -> None:
@@ -175,10 +175,10 @@ def test_bootstrapping_ends_once_an_upgrade_has_seen_a_ready_controller(staged: 
     staged.upgrade()
     assert staged.bootstraps(), "claims exist before the cluster does"
     staged.set_ready(*PODS)
-    staged.upgrade("--set=controllers.bootstrap=true")
-    assert staged.bootstraps(), "an explicit value wins"
+    explicit = staged.attempt("--reuse-values", "--dry-run=server", "--set=controllers.bootstrap=true")
+    assert 'initial-controllers: "0@' in explicit.stdout, f"an explicit value wins: {explicit.stderr}"
     before = {name: pod["metadata"]["uid"] for name, pod in staged.pods().items()}
-    staged.upgrade("--set=controllers.bootstrap=null")
+    staged.upgrade()
     assert not staged.bootstraps()
     staged.set_ready()
     staged.upgrade()

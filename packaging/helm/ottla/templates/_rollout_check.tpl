@@ -83,8 +83,9 @@ wait then fails, but --reuse-values starts from the last successful one.
 {{- $undone := list -}}
 {{- range $path := keys $hashes $previous.values | uniq | sortAlpha -}}
 {{- $hash := get $hashes $path -}}
-{{- /* Without the earlier values, any change may be a return, except the correction of a failed hook. */ -}}
-{{- $isEarlier := not (hasPrefix "provisioning." $path) -}}
+{{- /* Without the earlier values, any change may be a return, except the correction of a failed hook and a newer chart's default. */ -}}
+{{- $mayBeNewDefault := not (or (hasKey $previous.values $path) (regexMatch `^(config|secretConfig|[a-z]+\.config)\.` $path)) -}}
+{{- $isEarlier := not (or (hasPrefix "provisioning." $path) $mayBeNewDefault) -}}
 {{- if $previous.base -}}
 {{- $isEarlier = eq $hash (get $previous.base $path) -}}
 {{- end -}}

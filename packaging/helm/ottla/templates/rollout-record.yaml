@@ -43,11 +43,11 @@ data:
 {{- toJson $record -}}
 {{- end }}
 
-{{- /* A hash of each value that is set, by its path, as JSON. */}}
+{{- /* A hash of each value that is set, by its path, as JSON. No upgrade can enable bootstrapping again, so that value has none. */}}
 {{- define "ottla.record.hashes" -}}
 {{- $hashes := dict -}}
 {{- include "ottla.record.addHashes" (dict "hashes" $hashes "prefix" "" "values" (omit .Values "global" "skipRolloutCheck")) -}}
-{{- toJson $hashes -}}
+{{- omit $hashes "controllers.bootstrap" | toJson -}}
 {{- end }}
 
 {{- /* Adds the mapping `values` to `hashes`, under `prefix`. A value that is empty counts as absent, as it is in an earlier chart. */}}
