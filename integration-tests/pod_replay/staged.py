@@ -10,6 +10,8 @@ from pod_replay.release import INSTALLED
 # No Job controller runs, so this hook times out after Helm has applied the other objects.
 FAILING_HOOK = ["--timeout=1s", "--set=provisioning.enabled=true",
                 '--set-json=provisioning.commands=[["topic","create","a","--if-not-exists"]]']
+# Other tests validate the manifests, which takes Helm long.
+QUICK = "--disable-openapi-validation"
 
 
 class StagedRelease:
@@ -22,14 +24,14 @@ class StagedRelease:
         return self.cluster.control.run(program, f"--namespace={self.namespace}", *arguments)
 
     def install(self, *options: str) -> None:
-        self.run("helm", "install", "kafka", INSTALLED, "--set=networkPolicy.allow=namespace,minReadySeconds=0", *options)
+        self.run("helm", "install", "kafka", INSTALLED, QUICK, "--set=networkPolicy.allow=namespace,minReadySeconds=0", *options)
         self.wait_for_pods()
 
     def attempt(self, *options: str) -> subprocess.CompletedProcess[str]:
-        return self.cluster.control.attempt("helm", "upgrade", "kafka", INSTALLED, f"--namespace={self.namespace}", *options)
+        return self.cluster.control.attempt("helm", "upgrade", "kafka", INSTALLED, QUICK, f"--namespace={self.namespace}", *options)
 
     def upgrade(self, *options: str) -> None:
-        self.run("helm", "upgrade", "kafka", INSTALLED, "--reuse-values", *options)
+        self.run("helm", "upgrade", "kafka", INSTALLED, QUICK, "--reuse-values", *options)
 
     def rejection(self, *options: str) -> str:
         """The error of the chart for an upgrade that changes nothing; empty if the chart accepts it."""
