@@ -72,6 +72,13 @@ pub(crate) fn no_result(what: impl fmt::Display) -> Failure {
     ))
 }
 
+/// The same for a request that changes nothing.
+pub(crate) fn no_description(what: impl fmt::Display) -> Failure {
+    Failure::Failed(format!(
+        "the broker returned no result for {what}; try again, and check any proxy in between"
+    ))
+}
+
 impl ApiError {
     /// The error code, if this release knows it.
     pub fn error_code(&self) -> Option<ErrorCode> {

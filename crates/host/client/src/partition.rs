@@ -1,6 +1,6 @@
 //! Topic partitions, and their grouping by topic for requests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::ByteString;
 
@@ -54,6 +54,15 @@ pub(crate) fn topic_entries<'a, V, P, T>(
     let entries = items.into_iter().map(|(p, value)| (p, partition(p.partition, value)));
     let strip = |parts: Vec<(i32, P)>| parts.into_iter().map(|(_, entry)| entry).collect();
     by_topic(entries).into_iter().map(|(name, parts)| topic(name.into(), strip(parts))).collect()
+}
+
+/// The first of the `requested` partitions for which a response has no result.
+pub(crate) fn first_missing<'a>(
+    requested: impl IntoIterator<Item = &'a TopicPartition>,
+    returned: impl IntoIterator<Item = TopicPartition>,
+) -> Option<&'a TopicPartition> {
+    let returned = BTreeSet::from_iter(returned);
+    requested.into_iter().find(|partition| !returned.contains(partition))
 }
 
 /// Lists the given partitions of one topic.

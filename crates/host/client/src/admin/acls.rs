@@ -8,7 +8,7 @@ use ottla_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAcl
 use ottla_security::{ANY, Acl, Filter, Operation, ResourceType};
 
 use crate::Cluster;
-use crate::failure::{Outcome, check};
+use crate::failure::{Outcome, check, no_result};
 
 /// The filter that matches every ACL.
 pub const ANY_FILTER: Filter<'static> = Filter {
@@ -116,7 +116,8 @@ impl Cluster {
             let message = result.error_message.as_deref();
             check(format_args!("failed to create ACL {acl}"), result.error_code, message)?;
         }
-        Ok(())
+        acls.get(response.results.len())
+            .map_or(Ok(()), |acl| Err(no_result(format_args!("ACL {acl}"))))
     }
 
     /// Deletes the ACLs that match any of the filters, and returns them.
@@ -135,6 +136,9 @@ impl Cluster {
         let filters = filters.iter().map(filter).collect();
         let request = DeleteAclsRequest { filters, ..Default::default() };
         let response = self.call_controller(&request, i16::MAX).await?;
+        if response.filter_results.len() < request.filters.len() {
+            return Err(no_result("the deletion of ACLs"));
+        }
         let mut deleted = Vec::new();
         for result in &response.filter_results {
             check("failed to delete ACLs", result.error_code, result.error_message.as_deref())?;

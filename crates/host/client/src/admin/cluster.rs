@@ -8,7 +8,7 @@ use ottla_protocol::messages::{
     UnregisterBrokerRequest, UpdateFeaturesRequest,
 };
 
-use crate::failure::{Outcome, check};
+use crate::failure::{Outcome, check, no_result};
 use crate::{CLIENT_ID, Cluster};
 
 /// The kind of node that DescribeCluster lists (KIP-919).
@@ -105,9 +105,13 @@ impl Cluster {
         let response = self.call_controller(&request, i16::MAX).await?;
         let results = levels.keys().map(|name| {
             check("features", response.error_code, response.error_message.as_deref())?;
-            // Only response versions 0 and 1 have a result per feature; a missing result means success.
+            // Only response versions 0 and 1 have a result per feature.
+            if response.results.is_empty() {
+                return Ok(());
+            }
             let own = response.results.iter().find(|result| &*result.feature == name);
-            own.map_or(Ok(()), |own| check(name, own.error_code, own.error_message.as_deref()))
+            let own = own.ok_or_else(|| no_result(format_args!("feature {name}")))?;
+            check(name, own.error_code, own.error_message.as_deref())
         });
         Ok(results.collect())
     }

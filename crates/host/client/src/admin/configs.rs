@@ -1,6 +1,6 @@
 //! The configuration of topics, brokers, loggers, groups and client metrics subscriptions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use ottla_protocol::ErrorCode;
@@ -16,7 +16,7 @@ use ottla_protocol::messages::{
 };
 
 use crate::Cluster;
-use crate::failure::{Failure, Outcome, check, no_result};
+use crate::failure::{Outcome, check, no_description, no_result};
 
 /// The maximum number of topics in one DescribeConfigs request.
 const TOPICS_PER_REQUEST: usize = 1000;
@@ -217,6 +217,13 @@ impl Cluster {
             Some(id) => self.call_broker(id, &request, i16::MAX).await?,
             None => self.call_any(&request).await?,
         };
+        let returned: BTreeSet<_> =
+            response.results.iter().map(|it| (it.resource_type, &*it.resource_name)).collect();
+        if let Some(missing) =
+            resources.iter().find(|it| !returned.contains(&(it.kind as i8, &*it.name)))
+        {
+            return Err(no_description(missing));
+        }
         Ok(response.results)
     }
 
@@ -229,8 +236,7 @@ impl Cluster {
         let options =
             DescribeConfigsOptions { keys: None, include_synonyms: true, include_documentation };
         let result = self.describe_configs(std::slice::from_ref(resource), options).await?.pop();
-        let missing = || Failure::Failed(format!("the broker returned no result for {resource}"));
-        let result = result.ok_or_else(missing)?;
+        let result = result.ok_or_else(|| no_description(resource))?;
         check(resource, result.error_code, result.error_message.as_deref())?;
         let mut entries: Vec<_> = result.configs.into_iter().map(ConfigEntry::new).collect();
         entries.sort_by(|a, b| a.name.cmp(&b.name));

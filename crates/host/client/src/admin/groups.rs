@@ -18,9 +18,9 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::{ByteString, ErrorCode};
 
-use crate::failure::{Outcome, check, no_result};
+use crate::failure::{Failure, Outcome, check, no_description, no_result};
 use crate::member::read_assignment;
-use crate::partition::{expand, topic_entries};
+use crate::partition::{expand, first_missing, topic_entries};
 use crate::{Cluster, Coordinator, TopicPartition};
 
 /// The highest versions used of OffsetFetch (the last for a single group) and OffsetCommit. Both identify
@@ -128,34 +128,32 @@ impl Cluster {
         let code = |r: &DescribeGroupsResponse| r.groups.first().map_or(0, |g| g.error_code);
         let response = self.call_group(id, &request, code).await?;
         let coordinator = self.coordinator(Coordinator::Group, id).await?;
+        let what = format!("group {id}");
+        let found = response.groups.first().ok_or_else(|| no_description(&what))?;
+        check(what, found.error_code, found.error_message.as_deref())?;
         let mut group = Group {
             id: id.to_owned(),
-            state: "Dead".to_owned(),
+            state: found.group_state.to_string(),
             kind: "classic",
-            assignor: String::new(),
+            assignor: found.protocol_data.to_string(),
             coordinator,
             epochs: None,
             members: Vec::new(),
         };
-        if let Some(found) = response.groups.first() {
-            check(format_args!("group {id}"), found.error_code, found.error_message.as_deref())?;
-            group.state = found.group_state.to_string();
-            group.assignor = found.protocol_data.to_string();
-            for member in &found.members {
-                let partitions = match &*found.protocol_type {
-                    "consumer" => read_assignment(&member.member_assignment)?,
-                    _ => Vec::new(),
-                };
-                group.members.push(GroupMember {
-                    id: member.member_id.to_string(),
-                    instance: member.group_instance_id.as_ref().map(ToString::to_string),
-                    client_id: member.client_id.to_string(),
-                    host: member.client_host.to_string(),
-                    partitions,
-                    target: None,
-                    epoch: None,
-                });
-            }
+        for member in &found.members {
+            let partitions = match &*found.protocol_type {
+                "consumer" => read_assignment(&member.member_assignment)?,
+                _ => Vec::new(),
+            };
+            group.members.push(GroupMember {
+                id: member.member_id.to_string(),
+                instance: member.group_instance_id.as_ref().map(ToString::to_string),
+                client_id: member.client_id.to_string(),
+                host: member.client_host.to_string(),
+                partitions,
+                target: None,
+                epoch: None,
+            });
         }
         Ok(group)
     }
@@ -167,7 +165,8 @@ impl Cluster {
         let code = |r: &ConsumerGroupDescribeResponse| r.groups.first().map_or(0, |g| g.error_code);
         let response = self.call_group(id, &request, code).await?;
         let coordinator = self.coordinator(Coordinator::Group, id).await?;
-        let Some(found) = response.groups.first() else { return Ok(None) };
+        let found =
+            response.groups.first().ok_or_else(|| no_description(format_args!("group {id}")))?;
         let described =
             check(format_args!("group {id}"), found.error_code, found.error_message.as_deref());
         if none_if_other_type(described)?.is_none() {
@@ -305,6 +304,7 @@ impl Cluster {
         };
         let response =
             self.call_coordinator(Coordinator::Group, group, &request, version_max, first).await?;
+        let mut returned = Vec::new();
         for topic in &response.topics {
             for part in &topic.partitions {
                 let what = format_args!(
@@ -312,9 +312,11 @@ impl Cluster {
                     topic.name, part.partition_index
                 );
                 check(what, part.error_code, None)?;
+                returned.push(TopicPartition::new(&*topic.name, part.partition_index));
             }
         }
-        Ok(())
+        first_missing(offsets.keys(), returned)
+            .map_or(Ok(()), |partition| Err(no_offset_result(group, partition)))
     }
 
     /// Deletes a group and its committed offsets.
@@ -347,8 +349,16 @@ impl Cluster {
                 (TopicPartition::new(&*topic.name, part.partition_index), part.error_code)
             })
         });
-        Ok(codes.collect())
+        let codes: BTreeMap<_, _> = codes.collect();
+        if let Some(partition) = partitions.iter().find(|it| !codes.contains_key(it)) {
+            return Err(no_offset_result(group, partition));
+        }
+        Ok(codes)
     }
+}
+
+pub(super) fn no_offset_result(group: &str, partition: &TopicPartition) -> Failure {
+    no_result(format_args!("the offset of group {group} in {partition}"))
 }
 
 /// Maps the errors that mean "no group of the requested type has this id" to `None`. Any other error leaves

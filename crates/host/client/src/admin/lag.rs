@@ -176,6 +176,11 @@ impl Cluster {
                     (Err(failure), _) => _ = ends.failed.insert(partition, failure.to_string()),
                 }
             }
+            for partition in partitions.into_iter().filter(|it| !ends.found.contains_key(it)) {
+                ends.failed
+                    .entry(partition)
+                    .or_insert_with(|| format!("broker {leader} returned no result"));
+            }
         }
         Ok(ends)
     }

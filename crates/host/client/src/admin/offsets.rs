@@ -11,8 +11,8 @@ use ottla_protocol::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
 };
 
-use crate::failure::{Failure, Outcome, check, failed};
-use crate::partition::topic_entries;
+use crate::failure::{Failure, Outcome, check, failed, no_description};
+use crate::partition::{first_missing, topic_entries};
 use crate::retry::retry_at_leader;
 use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_at_leader};
 
@@ -118,6 +118,10 @@ impl Cluster {
                     }
                     response => response?,
                 };
+                let returned = partition_results(&response).map(|(partition, ..)| partition);
+                if let Some(partition) = first_missing(&partitions, returned) {
+                    return Err(no_description(format_args!("the offsets of {partition}")));
+                }
                 for (partition, code, offset) in partition_results(&response) {
                     if code == 0 {
                         pending.remove(&partition);

@@ -17,8 +17,8 @@ use ottla_protocol::messages::{
     ElectLeadersRequest,
 };
 
-use crate::failure::{Failure, Outcome, check};
-use crate::partition::{index_entries, topic_entries};
+use crate::failure::{Failure, Outcome, check, no_result};
+use crate::partition::{first_missing, index_entries, topic_entries};
 use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_leader_failure};
 
 /// The maximum number of partitions in one DescribeTopicPartitions response; Kafka's default.
@@ -73,11 +73,10 @@ impl Cluster {
             validate_only,
             ..Default::default()
         };
-        for result in self.call_controller(&request, i16::MAX).await?.results {
-            let message = result.error_message.as_deref();
-            check(format_args!("topic {topic}"), result.error_code, message)?;
-        }
-        Ok(())
+        let response = self.call_controller(&request, i16::MAX).await?;
+        let what = format!("topic {topic}");
+        let result = response.results.first().ok_or_else(|| no_result(&what))?;
+        check(what, result.error_code, result.error_message.as_deref())
     }
 
     /// Returns the eligible leader replicas of topics; `None` if the broker lacks DescribeTopicPartitions.
@@ -133,7 +132,13 @@ impl Cluster {
                 (partition, result)
             })
         });
-        Ok(results.collect())
+        let results: Vec<_> = results.collect();
+        // An election of all partitions omits those that need none.
+        let returned = results.iter().map(|(partition, _)| partition.clone());
+        if let Some(partition) = first_missing(partitions.unwrap_or_default(), returned) {
+            return Err(no_result(format_args!("the election in {partition}")));
+        }
+        Ok(results)
     }
 
     /// Deletes the records before an offset in each partition. Returns each one's new log start offset.
@@ -220,7 +225,7 @@ impl Cluster {
         let topic =
             |name, partitions| DeleteRecordsTopic { name, partitions, ..Default::default() };
         let request = DeleteRecordsRequest {
-            topics: topic_entries(offsets, partition, topic),
+            topics: topic_entries(offsets.iter().copied(), partition, topic),
             timeout_ms: self.timeout_ms(),
             ..Default::default()
         };
@@ -231,6 +236,9 @@ impl Cluster {
                 let result = check(&partition, part.error_code, None).map(|()| part.low_watermark);
                 results.insert(partition, result);
             }
+        }
+        for (partition, _) in offsets {
+            results.entry(partition.clone()).or_insert_with(|| Err(no_result(partition)));
         }
         Ok(results)
     }

@@ -9,7 +9,7 @@ use ottla_protocol::messages::{
 };
 
 use crate::Cluster;
-use crate::failure::{Outcome, check};
+use crate::failure::{Outcome, check, no_description};
 
 impl Cluster {
     /// Returns the state of the metadata partition and the endpoints of its nodes; `None` if the response
@@ -31,12 +31,14 @@ impl Cluster {
         Ok(Some((partition, response.nodes)))
     }
 
-    /// Returns the metadata partition's state; `None` if the broker lacks DescribeQuorum or omits the state.
+    /// Returns the metadata partition's state; `None` if the broker lacks DescribeQuorum.
     pub async fn describe_quorum_if_supported(&mut self) -> Outcome<Option<PartitionData>> {
         if !self.supports::<DescribeQuorumRequest>().await {
             return Ok(None);
         }
-        Ok(self.describe_metadata_quorum().await?.map(|(partition, _)| partition))
+        let described = self.describe_metadata_quorum().await?;
+        let (partition, _) = described.ok_or_else(|| no_description("the controller quorum"))?;
+        Ok(Some(partition))
     }
 
     /// Adds a controller to the voters.

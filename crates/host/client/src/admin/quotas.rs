@@ -5,7 +5,7 @@ use ottla_protocol::messages::describe_client_quotas_request::ComponentData;
 use ottla_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 
 use crate::Cluster;
-use crate::failure::{Outcome, check};
+use crate::failure::{Outcome, check, no_result};
 
 /// The match types of a filter component.
 const EXACT: i8 = 0;
@@ -90,9 +90,8 @@ impl Cluster {
             validate_only: false,
             ..Default::default()
         };
-        for entry in self.call_controller(&request, i16::MAX).await?.entries {
-            check("client quotas", entry.error_code, entry.error_message.as_deref())?;
-        }
-        Ok(())
+        let response = self.call_controller(&request, i16::MAX).await?;
+        let entry = response.entries.first().ok_or_else(|| no_result("the client quotas"))?;
+        check("client quotas", entry.error_code, entry.error_message.as_deref())
     }
 }

@@ -9,8 +9,8 @@ use ottla_protocol::messages::{
     AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest,
 };
 
-use crate::failure::{Failure, Outcome, check};
-use crate::partition::topic_entries;
+use crate::failure::{Failure, Outcome, check, no_result};
+use crate::partition::{first_missing, topic_entries};
 use crate::{Cluster, TopicPartition};
 
 /// The replica assignment of each partition.
@@ -83,14 +83,20 @@ impl Cluster {
         let message = response.error_message.as_deref();
         check("AlterPartitionReassignments", response.error_code, message)?;
         let mut rejected = Vec::new();
+        let mut returned = Vec::new();
         for topic in &response.responses {
             for part in &topic.partitions {
                 let partition = TopicPartition::new(&*topic.name, part.partition_index);
+                returned.push(partition.clone());
                 let message = part.error_message.as_deref();
                 if let Err(failure) = check(&partition, part.error_code, message) {
                     rejected.push((partition, failure));
                 }
             }
+        }
+        // The partition may be moving, so it does not count as rejected.
+        if let Some(partition) = first_missing(wanted.keys(), returned) {
+            return Err(no_result(format_args!("the reassignment of {partition}")));
         }
         Ok(rejected)
     }

@@ -11,9 +11,9 @@ use ottla_protocol::messages::{
     AlterShareGroupOffsetsRequest, ShareGroupDescribeRequest, StreamsGroupDescribeRequest,
 };
 
-use crate::admin::groups::{Group, GroupMember, none_if_other_type};
+use crate::admin::groups::{Group, GroupMember, no_offset_result, none_if_other_type};
 use crate::failure::{Failure, Outcome, check};
-use crate::partition::{expand, topic_entries};
+use crate::partition::{expand, first_missing, topic_entries};
 use crate::{Cluster, Coordinator, TopicPartition};
 
 /// A share group's position in one partition.
@@ -75,6 +75,7 @@ impl Cluster {
         let response = self.call_group(group, &request, |r| r.error_code).await?;
         let what = format_args!("failed to reset the offsets of share group {group}");
         check(what, response.error_code, response.error_message.as_deref())?;
+        let mut returned = Vec::new();
         for topic in &response.responses {
             for part in &topic.partitions {
                 let what = format_args!(
@@ -82,9 +83,11 @@ impl Cluster {
                     topic.topic_name, part.partition_index
                 );
                 check(what, part.error_code, part.error_message.as_deref())?;
+                returned.push(TopicPartition::new(&*topic.topic_name, part.partition_index));
             }
         }
-        Ok(())
+        first_missing(offsets.keys(), returned)
+            .map_or(Ok(()), |partition| Err(no_offset_result(group, partition)))
     }
 
     /// Describes a share group; `None` if the id names no such group.

@@ -10,7 +10,7 @@ use ottla_protocol::messages::{
     DescribeShareGroupOffsetsResponse,
 };
 
-use crate::failure::{Outcome, check};
+use crate::failure::{Outcome, check, no_description};
 use crate::{Cluster, TopicPartition};
 
 /// One partition's state, as a share group's coordinator reports it.
@@ -37,7 +37,13 @@ impl Cluster {
         };
         let request =
             DescribeShareGroupOffsetsRequest { groups: vec![wanted], ..Default::default() };
-        self.call_group(group, &request, |r| r.groups.first().map_or(0, |g| g.error_code)).await
+        let response = self
+            .call_group(group, &request, |r| r.groups.first().map_or(0, |g| g.error_code))
+            .await?;
+        if response.groups.is_empty() {
+            return Err(no_description(format_args!("the offsets of group {group}")));
+        }
+        Ok(response)
     }
 
     /// Returns a share group's state in each of its partitions, or the reason why that state is unavailable.
@@ -70,7 +76,7 @@ impl Cluster {
         Ok(found)
     }
 
-    /// Deletes the state of an empty share group in whole topics. Returns the result for each topic.
+    /// Deletes the state of an empty share group in whole topics. Returns the broker's results; a topic without one has failed.
     pub async fn delete_share_group_offsets(
         &mut self,
         group: &str,

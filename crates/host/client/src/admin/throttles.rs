@@ -10,7 +10,7 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
 
 use super::configs::{AlterConfigOp, ConfigResource, ConfigType, DescribeConfigsOptions};
 use super::reassignments::{Assignment, PartitionReassignment};
-use crate::failure::{Failure, Outcome, check};
+use crate::failure::{Failure, Outcome, check, no_result};
 use crate::{Cluster, TopicPartition};
 
 /// The broker settings that limit the leader and the follower side of replication.
@@ -102,6 +102,12 @@ impl Cluster {
         }
         let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
         let mut results = self.call_controller(&request, i16::MAX).await?.responses;
+        let returned: BTreeSet<_> = results.iter().map(|result| &*result.resource_name).collect();
+        if let Some(topic) =
+            request.resources.iter().find(|it| !returned.contains(&*it.resource_name))
+        {
+            return Err(no_result(format_args!("the throttles of topic {}", topic.resource_name)));
+        }
         results.retain(|result| result.error_code != ErrorCode::UnknownTopicOrPartition.code());
         results.iter().try_for_each(|result| {
             let (name, message) = (&result.resource_name, result.error_message.as_deref());

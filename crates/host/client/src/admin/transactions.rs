@@ -15,8 +15,8 @@ use ottla_protocol::messages::{
     InitProducerIdRequest, ListTransactionsRequest, WriteTxnMarkersRequest,
 };
 
-use crate::failure::{Failure, Outcome, check, no_result};
-use crate::partition::index_entries;
+use crate::failure::{Failure, Outcome, check, no_description, no_result};
+use crate::partition::{first_missing, index_entries};
 use crate::retry::retry_at_leader;
 use crate::{Cluster, Coordinator, TopicPartition};
 
@@ -90,8 +90,7 @@ impl Cluster {
         let response =
             self.call_coordinator(Coordinator::Transaction, id, &request, i16::MAX, code).await?;
         let found = response.transaction_states.into_iter().next();
-        let found = found
-            .ok_or_else(|| Failure::NotFound(format!("transactional id {id} does not exist")))?;
+        let found = found.ok_or_else(|| no_description(format_args!("transactional id {id}")))?;
         check(format_args!("transactional id {id}"), found.error_code, None)?;
         Ok(found)
     }
@@ -146,6 +145,7 @@ impl Cluster {
             };
             let topics = index_entries(&partitions, topic);
             let request = DescribeProducersRequest { topics, ..Default::default() };
+            let mut returned = Vec::new();
             for topic in self.call_broker(broker, &request, i16::MAX).await?.topics {
                 for part in topic.partitions {
                     let partition = TopicPartition::new(&*topic.name, part.partition_index);
@@ -155,7 +155,11 @@ impl Cluster {
                         let partition = partition.clone();
                         found.push(ActiveProducer { partition, producer, transaction: None });
                     }
+                    returned.push(partition);
                 }
+            }
+            if let Some(partition) = first_missing(&partitions, returned) {
+                return Err(no_description(format_args!("the producers of {partition}")));
             }
         }
         Ok(found)

@@ -12,7 +12,7 @@ use ottla_security::Secret;
 use ottla_security::sasl::{Hash, Mechanism};
 
 use crate::Cluster;
-use crate::failure::{Outcome, check, no_result};
+use crate::failure::{Outcome, check, no_description, no_result};
 
 /// The minimum and default iteration count of a SCRAM credential, as in Kafka.
 pub const ITERATIONS: i32 = 4096;
@@ -64,6 +64,11 @@ impl Cluster {
         let response = self.call_any(&request).await?;
         let message = response.error_message.as_deref();
         check("DescribeUserScramCredentials", response.error_code, message)?;
+        if let Some(user) = user
+            && response.results.is_empty()
+        {
+            return Err(no_description(format_args!("user {user}")));
+        }
         let mut found = Vec::new();
         for result in &response.results {
             if result.error_code == ErrorCode::ResourceNotFound as i16 {

@@ -9,7 +9,7 @@ use ottla_protocol::messages::{
 };
 use ottla_security::Operation;
 
-use crate::failure::{Outcome, check};
+use crate::failure::{Outcome, check, no_description};
 use crate::{Cluster, Coordinator};
 
 /// A resource name that only a wildcard ACL matches.
@@ -29,9 +29,8 @@ impl Cluster {
             Coordinator::Group => ("__consumer_offsets", "groups"),
             Coordinator::Transaction => ("__transaction_state", "transactions"),
         };
-        let Some(topic) = self.metadata(Some(&[name.to_owned()])).await?.topics.pop() else {
-            return Ok(());
-        };
+        let topic = self.metadata(Some(&[name.to_owned()])).await?.topics.pop();
+        let topic = topic.ok_or_else(|| no_description(format_args!("topic {name}")))?;
         let list = |mut ids: Vec<i32>| {
             ids.sort_unstable();
             ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
