@@ -47,4 +47,4 @@ def test_each_block_succeeds_and_prints_what_the_page_shows(tmp_path, cleanup):
         error = re.search(r"The consumer fails with `(.*?)`", prose)
         assert re.findall(r"FAILED: (.*)", output) == (["python billing.py"] if error else []), output
         assert output.endswith(shown), commands
-        assert not error or (error[1] in output and "warning" in output), output
+        assert not error or error[1] in output, output

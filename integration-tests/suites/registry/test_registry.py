@@ -117,7 +117,7 @@ def test_the_cli_manages_a_subject():
         assert [row["deleted"] for row in json.loads(broker.cli("schema", "list", "a/b", "--deleted", "-o", "json"))] == [True, False]
         broker.cli("schema", "get", "a/b", 1, code=4)
         broker.cli("topic", "create", "orders")
-        broker.cli("topic", "produce", "orders", stdin="plain\n\0\0\0\0\2\6\n\0\0\0\0\7\6\n")
+        broker.cli("topic", "produce", "orders", "--plain", stdin="plain\n\0\0\0\0\2\6\n\0\0\0\0\7\6\n")
         assert "plain,3," in broker.cli("topic", "consume", "orders", "--decode", "--format", "%v,", code=1)
 
 

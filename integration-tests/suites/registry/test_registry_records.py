@@ -239,6 +239,7 @@ def test_plain_values_in_a_topic_with_a_schema_and_a_mistyped_subject_are_named(
         broker.cli("topic", "create", "orders", "plain", "-p", 1)
         assert errors("produce", "orders", "--value-schema", "orders-value", '{"id":7}') == ""
         assert "--value-schema=orders-value" in errors("produce", "orders", '{"id":8}')
+        assert errors("produce", "orders", "--plain", '{"id":8}') == ""
         assert re.findall(r"offset \d+ carries no schema ID", errors("consume", "orders", "--decode")) == ["offset 1 carries no schema ID"]
         assert errors("produce", "plain", '{"id":8}') + errors("consume", "plain", "--decode") == ""
         assert "Subject 'orders' not found" in errors("produce", "orders", "--value-schema", "orders", '{"id":7}')

@@ -145,6 +145,10 @@ fn connect(args: &SchemaArgs) -> Outcome<Client> {
     let selection = args.common.servers.select()?;
     let settings = selection.settings()?;
     let target = selection.target_with(&settings, args.common.timeout())?;
+    if selection.address.is_none() && selection.file.is_none() {
+        // The user has selected no cluster, and the local registry needs no broker on the default port.
+        return block_on(args.registry.connect_unchecked(&settings, &target))?;
+    }
     block_on(args.registry.connect(&settings, &target))?
 }
 

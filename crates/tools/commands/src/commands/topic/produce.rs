@@ -223,6 +223,9 @@ impl Writer<'_> {
                 .map_err(Failure::Failed)?,
             );
         }
+        for line in &mut parsed {
+            self.check_value(&mut line.record).map_err(Failure::Failed)?;
+        }
         for line in parsed {
             self.append(Ok(line), Failure::Failed).await?;
         }
@@ -279,15 +282,20 @@ impl Writer<'_> {
         invalid: impl Fn(String) -> Failure,
     ) -> Outcome {
         let Line { partition, mut record, .. } = parsed.map_err(&invalid)?;
+        self.check_value(&mut record).map_err(&invalid)?;
         self.check_timestamp(record.timestamp);
         // The warning of a mistyped timestamp already mentions the retention.
         if !self.has_warned_of_time {
             self.expiry.check(&self.args.topic, record.timestamp, self.cluster).await;
         }
-        record.value.take_if(|value| self.args.tombstone && value.is_empty());
-        self.subject_check.check(&self.args.topic, &record);
         let record = self.encoders.encode(record).map_err(invalid)?;
         self.producer.append(self.cluster, &self.args.topic, partition, record).await
+    }
+
+    /// Applies `--tombstone`, and rejects a plain value if the topic has a schema.
+    fn check_value(&mut self, record: &mut Record<'_>) -> Result<(), String> {
+        record.value.take_if(|value| self.args.tombstone && value.is_empty());
+        self.subject_check.check(&self.args.topic, record)
     }
 
     /// Warns once of a timestamp in another unit. It stays valid, because a replay must copy every record.

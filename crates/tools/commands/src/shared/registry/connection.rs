@@ -6,13 +6,16 @@ use ottla_schema::records::Client;
 use serde_json::Value;
 use ureq::http::Uri;
 
+use super::identity::check_cluster;
+use super::sources::Sources;
 use crate::client::{Address, Target, http, incompatibility};
 use crate::failure::{Failure, Outcome};
 use crate::properties::Properties;
 
 const DEFAULT_PORT: u16 = 8081;
-/// The time limit of a request that only a warning needs.
+/// The time limit of a request for a check that the user did not ask for.
 const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(1);
+const URL: &str = "schema.registry.url";
 pub(crate) const PREFIX: &str = "schema.registry.";
 pub(crate) const USER_INFO: &str = "basic.auth.user.info";
 pub(crate) const TOKEN: &str = "bearer.auth.token";
@@ -20,6 +23,8 @@ pub(crate) const SOURCE: &str = "basic.auth.credentials.source";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RegistryArgs {
+    #[command(flatten)]
+    sources: Sources,
     /// Schema registry [default: schema.registry.url from --client-config, or port 8081 of the bootstrap servers]
     #[arg(
         long,
@@ -46,9 +51,8 @@ impl RegistryArgs {
         settings: &Properties,
         target: &Target,
     ) -> Option<Client> {
-        if self.registry.is_some() || settings.first(&["schema.registry.url"]).is_some() {
-            let mut target = target.clone();
-            target.timeout = OPTIONAL_TIMEOUT;
+        let target = Target { timeout: OPTIONAL_TIMEOUT, ..target.clone() };
+        if self.registry.is_some() || settings.first(&[URL]).is_some() {
             return self.connect(settings, &target).await.ok();
         }
         let local = target
@@ -56,19 +60,44 @@ impl RegistryArgs {
             .iter()
             .find(|broker| is_same_host(&broker.host, "localhost") && broker.port == 9092)?;
         let url = format!("http://{}", Address { port: DEFAULT_PORT, ..local.clone() });
-        Some(Client::with_agent(&url, None, http::agent(OPTIONAL_TIMEOUT)))
+        let client = Client::with_agent(&url, None, http::agent(OPTIONAL_TIMEOUT));
+        check_cluster(&client, &url, &target).await.is_ok().then_some(client)
+    }
+
+    /// The registry of the selected cluster. Fails if a guessed one belongs to another cluster.
+    pub(crate) async fn connect(&self, settings: &Properties, target: &Target) -> Outcome<Client> {
+        let client = self.connect_unchecked(settings, target).await?;
+        if self.is_guessed(settings) {
+            check_cluster(&client, &registry_urls(self.named(settings), target), target).await?;
+        }
+        Ok(client)
+    }
+
+    /// The value of `--registry` or `OTTLA_REGISTRY`. The variable does not override the registry of `--profile`.
+    fn named(&self, settings: &Properties) -> Option<&str> {
+        if self.sources.is_variable_beside_profile && settings.first(&[URL]).is_some() {
+            return None;
+        }
+        self.registry.as_deref()
+    }
+
+    /// Whether nothing ties the registry to the selected cluster. The variable may be meant for another profile.
+    fn is_guessed(&self, settings: &Properties) -> bool {
+        let is_named = self.registry.is_some() && !self.sources.is_variable_beside_profile;
+        !is_named && settings.first(&[URL]).is_none()
     }
 
     /// Without `SASL_INHERIT`, the Kafka credentials go only to the bootstrap servers' hosts, and never with less protection.
-    pub(crate) async fn connect(&self, settings: &Properties, target: &Target) -> Outcome<Client> {
-        let configured = settings.first(&["schema.registry.url"]);
-        let urls = registry_urls(self.registry.as_deref().or(configured), target);
+    pub(crate) async fn connect_unchecked(
+        &self,
+        settings: &Properties,
+        target: &Target,
+    ) -> Outcome<Client> {
+        let (named, configured) = (self.named(settings), settings.first(&[URL]));
+        let urls = registry_urls(named.or(configured), target);
         // The file's credentials belong to the file's registry, not to another one that --registry names.
-        let names_other_registry = self
-            .registry
-            .as_deref()
-            .zip(configured)
-            .is_some_and(|(named, configured)| named != configured);
+        let names_other_registry =
+            named.zip(configured).is_some_and(|(named, configured)| named != configured);
         let setting = |name: &str| {
             if names_other_registry {
                 None

@@ -2,6 +2,8 @@
 
 pub(crate) mod connection;
 pub(crate) mod file;
+mod identity;
 pub(crate) mod plain;
 pub(crate) mod records;
+mod sources;
 mod unframed;

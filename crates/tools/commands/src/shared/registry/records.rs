@@ -39,6 +39,9 @@ pub(crate) struct EncodeArgs {
     /// The same for each key
     #[arg(long, value_name = "SUBJECT[@VERSION][#MESSAGE]")]
     key_schema: Option<String>,
+    /// Write the values as they are, even if the subject TOPIC-value exists
+    #[arg(long, conflicts_with = "value_schema")]
+    plain: bool,
     #[command(flatten)]
     registry: RegistryArgs,
 }
@@ -99,7 +102,7 @@ impl EncodeArgs {
         settings: &Properties,
         target: &Target,
     ) -> SubjectCheck {
-        if self.encodes_values() {
+        if self.encodes_values() || self.plain {
             SubjectCheck(None)
         } else {
             SubjectCheck(self.registry.connect_if_known(settings, target).await)
