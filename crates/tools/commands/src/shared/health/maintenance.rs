@@ -2,6 +2,7 @@
 
 use ottla_health::{Assessment, Finding, Severity, assess};
 
+use super::joining;
 use super::snapshot::Snapshot;
 
 /// A broker's log directories that accept no new replicas.
@@ -12,9 +13,10 @@ pub(crate) struct Cordon {
 }
 
 impl Snapshot {
-    /// The findings of the health model, and the cordons.
+    /// The findings of the health model, the joining controllers and the cordons.
     pub(crate) fn assess(&self) -> Assessment {
         let mut findings = assess(&self.state).findings;
+        findings.extend(self.joining.iter().copied().map(joining::finding));
         findings.extend(self.cordons.iter().map(|(node, cordon)| cordon.finding(*node)));
         Assessment { findings }
     }

@@ -1,6 +1,7 @@
 //! Takes a snapshot of a cluster's health, and waits until the cluster or one node is healthy.
 
 mod diagnose;
+mod joining;
 mod maintenance;
 pub(crate) mod snapshot;
 
@@ -8,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use ottla_health::{ClusterState, StopImpact, restart, stop_impact};
 
+use self::joining::JoinWatch;
 use self::snapshot::Snapshot;
 use super::requests::is_transient;
 use crate::client::{Cluster, Target};
@@ -29,12 +31,19 @@ pub(crate) async fn take_snapshot(target: &mut Target) -> Outcome<Snapshot> {
 pub(crate) async fn wait(until: Until, mut target: Target, timeout: Duration) -> Outcome<Snapshot> {
     let started = Instant::now();
     let request_timeout = target.timeout;
+    let mut joins = JoinWatch::default();
     loop {
         target.timeout = request_timeout.min(timeout.saturating_sub(started.elapsed()).max(PAUSE));
-        let found = take_snapshot(&mut target).await;
+        let mut found = take_snapshot(&mut target).await;
+        let mut may_join = false;
+        if let (Until::Healthy, Ok(found)) = (until, &mut found)
+            && until.is_met(found)
+        {
+            may_join = joins.update(found, &target).await;
+        }
         let is_over = started.elapsed() + PAUSE > timeout;
         match found {
-            Ok(found) if is_over || until.is_met(&found) => return Ok(found),
+            Ok(found) if is_over || (until.is_met(&found) && !may_join) => return Ok(found),
             Err(failure) if is_over || !is_transient(&failure) => return Err(failure),
             _ => tokio::time::sleep(PAUSE).await,
         }
@@ -43,6 +52,7 @@ pub(crate) async fn wait(until: Until, mut target: Target, timeout: Duration) ->
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Until {
+    /// The cluster is healthy, and no running controller has yet to join the voters.
     Healthy,
     /// This node can stop without harming availability.
     SafeToStop(i32),

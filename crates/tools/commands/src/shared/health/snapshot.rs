@@ -13,6 +13,7 @@ use ottla_protocol::messages::describe_quorum_response::PartitionData;
 use ottla_protocol::mirror;
 
 use super::diagnose::explain;
+use super::joining::{self, Observer};
 use super::maintenance::Cordon;
 use crate::client::admin::health::voter_progress;
 use crate::client::{Address, Cluster, Target, TopicPartition};
@@ -38,6 +39,9 @@ pub(crate) struct Snapshot {
     pub(crate) versions: NodeVersions,
     pub(crate) cordons: BTreeMap<i32, Cordon>,
     pub(crate) mirror_topics: usize,
+    pub(super) observers: Vec<Observer>,
+    /// The nodes that have yet to become voters. Only a wait for a healthy cluster looks for them.
+    pub(super) joining: Vec<i32>,
 }
 
 /// Connects to the first bootstrap server that responds, without waiting for frozen ones to time out.
@@ -50,10 +54,14 @@ pub(crate) async fn connect(target: &Target) -> Outcome<Cluster> {
 
 /// Queries the brokers and the controller quorum for their current state.
 pub(crate) async fn take(cluster: &mut Cluster) -> Outcome<Snapshot> {
+    let mut observers = Vec::new();
     // Read the metadata from a broker that reaches the active controller: an isolated one has old metadata.
     let (mut connected, quorum) = match find_quorum(cluster).await {
         Ok((mut connected, Some(first))) => {
-            let quorum = confirm_voters(&mut connected, first).await;
+            let quorum = confirm_voters(&mut connected, first).await.map(|latest| {
+                observers = joining::observers(&latest);
+                Quorum::active(latest.leader_id, &voter_progress(&latest))
+            });
             (Some(connected), quorum)
         }
         Ok((_, None)) => (None, Ok(Quorum::Absent)),
@@ -71,7 +79,7 @@ pub(crate) async fn take(cluster: &mut Cluster) -> Outcome<Snapshot> {
     let (mut state, mirror_topics) = metadata(cluster).await?;
     state.quorum = quorum;
     let (versions, cordons) = explain(cluster, &mut state).await?;
-    Ok(Snapshot { state, versions, cordons, mirror_topics })
+    Ok(Snapshot { state, versions, cordons, mirror_topics, observers, joining: Vec::new() })
 }
 
 /// Runs a request to one node with a short timeout, because the node may be frozen.
@@ -132,8 +140,8 @@ async fn find_quorum(cluster: &Cluster) -> Outcome<(Cluster, Option<PartitionDat
 }
 
 /// Waits until every voter that seems to be in sync has fetched again, or has timed out. A voter that was
-/// stopped a moment ago would otherwise make the next one look safe to stop.
-async fn confirm_voters(cluster: &mut Cluster, first: PartitionData) -> Outcome<Quorum> {
+/// stopped a moment ago would otherwise make the next one look safe to stop. Returns the last description.
+async fn confirm_voters(cluster: &mut Cluster, first: PartitionData) -> Outcome<PartitionData> {
     let (target, started) = (cluster.target.clone(), Instant::now());
     let before = voter_progress(&first);
     let mut latest = first;
@@ -141,12 +149,12 @@ async fn confirm_voters(cluster: &mut Cluster, first: PartitionData) -> Outcome<
         let progress = voter_progress(&latest);
         let quorum = Quorum::active(latest.leader_id, &progress);
         if is_confirmed(&quorum, &before, &progress) || started.elapsed() >= NODE_TIMEOUT {
-            return Ok(quorum);
+            return Ok(latest);
         }
         tokio::time::sleep(VOTER_PAUSE).await;
         match briefly(&target, cluster.describe_quorum_if_supported()).await? {
             Some(found) => latest = found,
-            None => return Ok(quorum),
+            None => return Ok(latest),
         }
     }
 }
