@@ -1,6 +1,7 @@
 //! `ottla cluster`: inspects the cluster, and drains, balances, repairs and removes nodes.
 
 mod health;
+mod hidden_topics;
 mod info;
 mod reassign;
 mod remove;

@@ -2,8 +2,9 @@
 
 use ottla_protocol::ErrorCode;
 
+use super::hidden_topics;
 use super::voters::{Member, Quorum};
-use crate::client::Cluster;
+use crate::client::{Cluster, topic_names};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::shared::cordon;
@@ -27,6 +28,9 @@ pub(super) struct Args {
     /// Remove the voter even if the remaining running voters are not a majority
     #[arg(long)]
     allow_quorum_loss: bool,
+    /// Remove the node even if it may have replicas of topics that the user may not describe
+    #[arg(long)]
+    allow_loss: bool,
 }
 
 pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -47,6 +51,9 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
              `ottla cluster drain {node} --execute`"
         )));
     }
+    if !args.allow_loss {
+        check_visibility(node, &topic_names(&topics), cluster).await?;
+    }
     let voter = quorum.voter(node);
     if let Some(voter) = voter {
         check_voter(args, &quorum, voter).map_err(Failure::Failed)?;
@@ -61,6 +68,16 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         return Err(Failure::NotFound(format!("node {node} does not exist")));
     }
     out.line(&format!("Removed node {node}."))
+}
+
+/// Fails unless the `visible` topics are all that the cluster has.
+async fn check_visibility(node: i32, visible: &[String], cluster: &mut Cluster) -> Outcome {
+    let hidden = retry(cluster, async |c| hidden_topics::find(visible, c).await).await?;
+    let Some(hidden) = hidden else { return Ok(()) };
+    Err(Failure::Failed(format!(
+        "nothing was changed: node {node} may still have replicas, because the user lacks Describe on {hidden}; \
+         run the command as a user who may describe all topics, or add --allow-loss"
+    )))
 }
 
 /// Rejects the removal of a voter if it is impossible or puts the quorum at risk.
@@ -141,7 +158,12 @@ mod tests {
                 |(id, &is_running)| Member { id, directory, is_running, is_caught_up: is_running };
             let voters: Vec<_> = (1..).zip(running).map(member).collect();
             let quorum = Quorum { voters, observers: Vec::new() };
-            let args = Args { node: 1, allow_running: flags[0], allow_quorum_loss: flags[1] };
+            let args = Args {
+                node: 1,
+                allow_running: flags[0],
+                allow_quorum_loss: flags[1],
+                allow_loss: false,
+            };
             match (check_voter(&args, &quorum, quorum.voters[0]), want) {
                 (Ok(()), None) => {}
                 (Err(error), Some(want)) if error.contains(want) => {}

@@ -17,6 +17,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    out.outlive_reader();
     let (mut described, mut failures) = (Vec::new(), Vec::new());
     for name in &args.groups {
         match cluster.describe_any_group(name).await {

@@ -26,7 +26,8 @@ Examples:
   ottla group lag audit --watch       # refresh every two seconds
   ottla group lag audit --max 1000    # exit code 1 if the lag exceeds 1000 records
 
-In an assigned partition without a committed offset, all records count as lag.
+In an assigned partition without a committed offset, all records count as lag. With --max, a named
+group without offsets and assignments fails the command.
 
 If a coordinator or a partition is unavailable, the total lag is shown as unknown, the missing part
 is named on standard error, and the command fails.";
@@ -107,10 +108,18 @@ async fn fetch_lag(args: &Args, cluster: &mut Cluster) -> Outcome<Report> {
         match measure(&name, cluster).await {
             Ok((group, lag)) => {
                 if args.max.is_some() && lag.partitions.is_empty() {
-                    print_error(format_args!(
-                        "ottla: warning: --max checks nothing for group {name:?}: it has no \
-                         committed offset or assignment in a topic that the user may describe"
-                    ));
+                    let message = format!(
+                        "--max checks nothing for group {name:?}: it has no committed offset or assignment in a \
+                         topic that the user may describe"
+                    );
+                    if is_named {
+                        let advice =
+                            "start its consumers, or allow the user to describe its topics";
+                        report.failures.push(Failure::Failed(format!("{message}; {advice}")));
+                    } else {
+                        // A cluster also has groups that consume nothing, such as those of Connect's workers.
+                        print_error(format_args!("ottla: warning: {message}"));
+                    }
                 }
                 report.failures.extend(unknown_part(&name, &lag));
                 report.groups.push(value(&group, &lag, cluster).await);

@@ -56,6 +56,7 @@ struct Position {
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    out.outlive_reader();
     let matches = args.pattern.as_deref().map(Pattern::new).transpose()?;
     warn_if_unknown("--state", args.state.as_deref(), &STATES);
     warn_if_unknown("--type", args.kind.as_deref(), &TYPES);

@@ -61,9 +61,7 @@ struct DumpArgs {
 pub(crate) fn run(args: LogArgs) -> Outcome {
     let LogArgs { output, command: Command::Dump(args) } = args;
     let mut out = Out::new(output);
-    let done = dump(&args, &mut out);
-    out.flush()?;
-    done
+    dump(&args, &mut out).and(out.flush())
 }
 
 fn dump(args: &DumpArgs, out: &mut Out) -> Outcome {

@@ -47,6 +47,7 @@ pub(super) struct Args {
 
 pub(super) fn run(args: &Args, common: &Common) -> Outcome {
     with_cluster(common, async |cluster, out| {
+        out.outlive_reader();
         let not_ready = || Err(Failure::Failed("the cluster is not ready to migrate".to_owned()));
         if !cluster.supports::<DescribeQuorumRequest>().await {
             let found = "the cluster keeps its metadata in ZooKeeper, or is older than Kafka 3.3";
