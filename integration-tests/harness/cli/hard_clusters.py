@@ -87,9 +87,9 @@ class HardCluster:
         return split(line, "--bootstrap-server {broker1} --command-config {client}" + timeout, self.variables)
 
     def run(self, line: str, node: Node | None = None) -> str:
-        """Runs a line with Ottla's tools as a super user, and expects it to succeed."""
+        """Runs a line with Ottla's tools as a super user, and expects it to succeed. A probe may find its group deleted."""
         code, out, errors = ottla(*split(line, f"--bootstrap-server {(node or self.live[0]).address}", self.variables))
-        assert code == 0, f"{line}: {out} {errors}: exit code"
+        assert code == 0 or ("--describe" in line and "GroupIdNotFoundException" in out), f"{line}: {out} {errors}: exit code"
         return out
 
     def anonymous(self, text: str) -> str:

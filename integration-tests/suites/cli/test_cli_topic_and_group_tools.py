@@ -2,6 +2,8 @@
 
 Each comparison runs the same arguments through both and compares what scripts read: standard output,
 and whether the exit code is 0. Kafka's tools run one after the other in one JVM.
+
+A line that begins with `!` is a failure after which only Ottla's tool exits with 1, as docs/reference/cli-behavior.md lists.
 """
 
 import re
@@ -62,10 +64,12 @@ def settings_in_order(row):
 
 def same(node, name, *words, stdin="", ordered=True):
     """Runs both and compares. Returns Ottla's output."""
+    is_hidden_by_kafka, name = name.startswith("!"), name.removeprefix("!")
     got, errors, code = ours(node, name, *words, stdin=stdin)
     want, _, their_code = theirs(node, name, *words, stdin=stdin)
     assert lines(got, ordered) == lines(want, ordered), f"{name} {' '.join(map(str, words))}: {errors[-200:]}"
-    assert (code == 0) == (their_code == 0), f"{name}: exit code {code}, Kafka's {their_code}; succeeded"
+    is_expected = (code, their_code) == (1, 0) if is_hidden_by_kafka else (code == 0) == (their_code == 0)
+    assert is_expected, f"{name} {' '.join(map(str, words))}: exit code {code}, Kafka's {their_code}"
     return got
 
 
@@ -169,7 +173,7 @@ def test_groups_are_described_reset_and_deleted(node):
                  ["--to-offset", "100", "--dry-run"], ["--to-datetime", "2020-01-01T00:00:00.000", "--dry-run"],
                  ["--to-current", "--export", "--dry-run"]):
         same(node, tool, *where, *more, ordered=False)
-    same(node, tool, "--describe", "--group", fresh("command-none"))
+    same(node, f"!{tool}", "--describe", "--group", fresh("command-none"))
     same(node, tool, "--delete-offsets", "--group", group, "--topic", f"{topic}:0")
     out, errors, code = ours(node, tool, "--delete", "--group", group)
     assert (out, code) == (f"Deletion of requested consumer groups ('{group}') was successful.\n", 0), errors
@@ -227,8 +231,8 @@ def test_a_group_with_a_member_is_described(node):
         eventually("commits", lambda: committed(ours(node, tool, *of)[0], topic), ["0", "0"])
         for more in ([], ["--members"], ["--members", "--verbose"], ["--state"]):
             same(node, tool, *of, *more, ordered=False)
-        same(node, tool, "--delete", "--group", group)
-        same(node, tool, "--reset-offsets", "--group", group, "--topic", topic, "--to-earliest", "--execute")
+        same(node, f"!{tool}", "--delete", "--group", group)
+        same(node, f"!{tool}", "--reset-offsets", "--group", group, "--topic", topic, "--to-earliest", "--execute")
     finally:
         member.terminate()
     errors = member.communicate(timeout=30)[1]
@@ -285,8 +289,8 @@ kafka-share-groups --describe --group {s} --verbose
 kafka-share-groups --describe --group {s} --members --verbose
 kafka-share-groups --describe --group {s} --state --verbose
 kafka-share-groups --reset-offsets --group {s} --all-topics --to-latest --execute
-kafka-share-groups --delete-offsets --group {s} --topic {t}
-kafka-share-groups --delete --group {s} --group {k} --group {c}
+!kafka-share-groups --delete-offsets --group {s} --topic {t}
+!kafka-share-groups --delete --group {s} --group {k} --group {c}
 kafka-streams-groups --list --state
 kafka-streams-groups --describe --all-groups
 kafka-streams-groups --describe --group {k} --verbose
@@ -294,33 +298,33 @@ kafka-streams-groups --describe --group {k} --members
 kafka-streams-groups --describe --group {k} --members --verbose
 kafka-streams-groups --describe --group {k} --state --verbose
 kafka-streams-groups --describe --group {k} --topology
-kafka-streams-groups --reset-offsets --group {k} --all-input-topics --to-latest --execute
-kafka-streams-groups --delete --group {s} --group {k} --group {c}
+!kafka-streams-groups --reset-offsets --group {k} --all-input-topics --to-latest --execute
+!kafka-streams-groups --delete --group {s} --group {k} --group {c}
 """
 # The same groups without members.
 EMPTY_GROUPS = """
 kafka-consumer-groups --list --type
 kafka-consumer-groups --describe --all-groups
-kafka-consumer-groups --describe --group {s}
+!kafka-consumer-groups --describe --group {s}
 kafka-consumer-groups --reset-offsets --all-groups --topic {t} --to-earliest --dry-run
 kafka-consumer-groups --reset-offsets --group {s} --all-topics --to-earliest --execute
-kafka-consumer-groups --reset-offsets --group {s} --topic {t}:0 --to-earliest --execute
-kafka-consumer-groups --delete-offsets --group {s} --topic {t}
-kafka-share-groups --describe --group {c}
+!kafka-consumer-groups --reset-offsets --group {s} --topic {t}:0 --to-earliest --execute
+!kafka-consumer-groups --delete-offsets --group {s} --topic {t}
+!kafka-share-groups --describe --group {c}
 kafka-share-groups --describe --all-groups --state
-kafka-share-groups --reset-offsets --group {c} --topic {t}:0 --to-earliest --execute
-kafka-share-groups --reset-offsets --group {s} --topic {t}:7 --to-earliest --dry-run
+!kafka-share-groups --reset-offsets --group {c} --topic {t}:0 --to-earliest --execute
+!kafka-share-groups --reset-offsets --group {s} --topic {t}:7 --to-earliest --dry-run
 kafka-share-groups --reset-offsets --group {s} --topic {t} --to-earliest
 kafka-share-groups --reset-offsets --group {s} --topic {t}:0 --to-offset 1 --execute
 kafka-share-groups --reset-offsets --group {s} --all-topics --to-current --dry-run --export
 kafka-share-groups --describe --group {s}
-kafka-share-groups --delete-offsets --group {c} --topic {t}
-kafka-share-groups --delete-offsets --group {s} --topic no-such
+!kafka-share-groups --delete-offsets --group {c} --topic {t}
+!kafka-share-groups --delete-offsets --group {s} --topic no-such
 kafka-streams-groups --describe --group {c}
 kafka-streams-groups --describe --group {k}
 kafka-streams-groups --describe --group {k} --state
 kafka-streams-groups --reset-offsets --group {c} --all-input-topics --to-earliest --execute
-kafka-streams-groups --reset-offsets --group {s} --input-topic {t} --to-earliest --execute
+!kafka-streams-groups --reset-offsets --group {s} --input-topic {t} --to-earliest --execute
 kafka-streams-groups --reset-offsets --group {k} --input-topic {t}:0 --to-offset 1 --execute
 kafka-streams-groups --reset-offsets --group {k} --all-input-topics --shift-by -1 --dry-run --export
 kafka-streams-groups --delete-offsets --group {k} --input-topic {t}:0
@@ -480,14 +484,14 @@ kafka-topics --create --topic x --config retention.ms=1=2
 kafka-topics --delete --topic none,nothing --if-exists
 kafka-consumer-groups --reset-offsets --group {g} --group {h} --all-topics --to-current --export --dry-run
 kafka-consumer-groups --reset-offsets --group {g} --group {h} --from-file {d}/groups.csv --dry-run
-kafka-consumer-groups --reset-offsets --group none --from-file {d}/groups.csv --dry-run
+!kafka-consumer-groups --reset-offsets --group none --from-file {d}/groups.csv --dry-run
 kafka-consumer-groups --reset-offsets --group {g} --from-file {d}/trailing.csv --dry-run
 kafka-consumer-groups --reset-offsets --group {g} --topic {t} --by-duration PT0.5S --dry-run
 kafka-consumer-groups --reset-offsets --group {g} --topic {t} --by-duration p1dt0,5s --dry-run
 kafka-consumer-groups --reset-offsets --group {g} --topic {t} --by-duration PT-1H --dry-run
 kafka-consumer-groups --reset-offsets --group {g} --topic {t} --to-datetime 2020-01-01T00:00:00.000+0200 --dry-run
 kafka-consumer-groups --reset-offsets --group {g} --topic {t} --to-offset -5 --dry-run
-kafka-consumer-groups --reset-offsets --group {g} --topic {t} --to-offset x --dry-run
+!kafka-consumer-groups --reset-offsets --group {g} --topic {t} --to-offset x --dry-run
 kafka-consumer-groups --reset-offsets --group {g} --topic {u} --shift-by 1 --dry-run
 kafka-consumer-groups --reset-offsets --group {g} --topic {t}:x --to-latest --dry-run
 kafka-consumer-groups --reset-offsets --group {g} --topic {t}:0,1 --to-latest --dry-run
@@ -498,9 +502,9 @@ kafka-consumer-groups --describe --group {g} --state --members
 kafka-consumer-groups --describe --group {g} --topic {t}
 kafka-consumer-groups --list --state Foo
 kafka-consumer-groups --list --state empty,stable --type classic
-kafka-consumer-groups --list --timeout x
-kafka-consumer-groups --delete-offsets --group {h} --topic {u} --topic none
-kafka-consumer-groups --delete-offsets --group none --topic {t}
+!kafka-consumer-groups --list --timeout x
+!kafka-consumer-groups --delete-offsets --group {h} --topic {u} --topic none
+!kafka-consumer-groups --delete-offsets --group none --topic {t}
 kafka-configs --topic {t} --alter --add-config retention.ms=1000,retention.ms=2000
 kafka-configs --topic {t} --describe
 kafka-configs --topic {t} --alter --add-config "retention.ms = 3000 , cleanup.policy = [ compact , delete ]"

@@ -119,8 +119,8 @@ def on_terminal(command):
         os.close(terminal)
 
 
-def test_kafka_tools_escape_names_on_a_terminal_and_keep_them_in_a_pipe():
-    group = "a\x1b[31mb"
+def test_kafka_tools_escape_names_and_records_on_a_terminal_and_keep_them_in_a_pipe():
+    group = "a\x1b[31mb\nforged"
     node = Node().start()
     try:
         admin = node.client("admin")
@@ -132,6 +132,11 @@ def test_kafka_tools_escape_names_on_a_terminal_and_keep_them_in_a_pipe():
         command = [install.ottla(), "kafka-consumer-groups", "--bootstrap-server", node.address, "--list"]
         assert subprocess.run(command, capture_output=True, check=True).stdout == f"{group}\n".encode(), "the output in a pipe"
         shown = on_terminal(command)
-        assert (b"\x1b" in shown, b"[31mb" in shown) == (False, True), f"the output on a terminal, {shown}"
+        assert (b"\x1b" in shown, b"[31mb\\nforged" in shown) == (False, True), f"the output on a terminal, {shown}"
+        subprocess.run([install.ottla(), "topic", "produce", "orders", group, "-b", node.address], capture_output=True, check=True)
+        command = [install.ottla(), "kafka-console-consumer", "--bootstrap-server", node.address, "--topic", "orders",
+                   "--from-beginning", "--max-messages", "1"]
+        assert subprocess.run(command, capture_output=True, check=True).stdout == f"{group}\n".encode(), "a record in a pipe"
+        assert on_terminal(command) == rb"a\u{1b}[31mb\nforged" + b"\r\n", "a record on a terminal"
     finally:
         node.remove()

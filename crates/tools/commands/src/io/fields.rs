@@ -1,8 +1,11 @@
 //! Formats a record according to the console consumer's formatter properties.
 
+use std::borrow::Cow;
+
 use ottla_protocol::records::{Record, TimestampType};
 
 use crate::client::TopicPartition;
+use crate::client::text::escape;
 use crate::failure::{Failure, Outcome, failed};
 use crate::properties::Properties;
 
@@ -82,6 +85,23 @@ impl Fields {
             value_as: bytes_as("value.deserializer")?,
             headers_as: bytes_as("headers.deserializer")?,
         })
+    }
+
+    /// Copies a record for a terminal, with the control characters escaped in each part that is printed as text.
+    pub(crate) fn escaped<'a>(&self, record: &Record<'a>) -> Record<'a> {
+        let mut record = record.clone();
+        let escape_as = |how: Deserializer, data: Option<&mut Cow<'a, [u8]>>| {
+            if let (Deserializer::Bytes, Some(data)) = (how, data) {
+                *data = escape(&String::from_utf8_lossy(data)).into_owned().into_bytes().into();
+            }
+        };
+        escape_as(self.key_as, record.key.as_mut());
+        escape_as(self.value_as, record.value.as_mut());
+        for header in &mut record.headers {
+            escape_as(Deserializer::Bytes, Some(&mut header.key));
+            escape_as(self.headers_as, header.value.as_mut());
+        }
+        record
     }
 
     /// Formats a record with its separators. The result is empty if no field is selected.

@@ -9,6 +9,7 @@ use ottla_security::{ANY, Acl, Filter, MATCH, Operation, PatternType, Permission
 
 use super::error::{message_of, with_class};
 use super::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
+use super::terminal::shown;
 use super::{Exit, invalid, join_with, parse, usage, validate, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::acls::{ANY_FILTER, supported_operations};
@@ -416,7 +417,7 @@ fn pattern_name(code: i8) -> &'static str {
 
 fn show_resource((kind, name, pattern): &Resource) -> String {
     let kind = ResourceType::from_code(*kind).map_or("UNKNOWN", ResourceType::name);
-    let pattern = pattern_name(*pattern);
+    let (name, pattern) = (shown(name), pattern_name(*pattern));
     format!("ResourcePattern(resourceType={kind}, name={name}, patternType={pattern})")
 }
 
@@ -425,6 +426,7 @@ fn show_entries<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
 }
 
 fn show_entry((principal, host, operation, permission): &Entry) -> String {
+    let (principal, host) = (shown(principal), shown(host));
     format!(
         "(principal={principal}, host={host}, operation={operation}, permissionType={permission})"
     )

@@ -1,7 +1,8 @@
 //! `kafka-client-metrics`.
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, exit_command, invalid, parse, usage, validate, with_cluster};
+use super::terminal::shown;
+use super::{Exit, exit_command, invalid, join_with, parse, usage, validate, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource, ConfigType};
 use crate::failure::Outcome;
@@ -43,7 +44,8 @@ fn run(options: &Options, action: &str) -> Outcome {
     let name = name(options, action)?;
     with_cluster(options, async |cluster, out| match (action, name) {
         ("list", _) => {
-            out.line(&cluster.list_config_resources(ConfigType::ClientMetrics).await?.join("\n"))
+            let names = cluster.list_config_resources(ConfigType::ClientMetrics).await?;
+            out.line(&join_with(names.iter().map(|name| shown(name)), "\n"))
         }
         ("alter", Some(name)) => change(options, name, cluster, out).await,
         ("delete", Some(name)) => delete(name, cluster, out).await,
@@ -105,10 +107,10 @@ async fn show(name: Option<String>, cluster: &mut Cluster, out: &mut Out) -> Out
         None => known,
     };
     for name in wanted {
-        out.line(&format!("Client metrics configs for {name} are:"))?;
+        out.line(&format!("Client metrics configs for {} are:", shown(&name)))?;
         let resource = ConfigResource { kind: ConfigType::ClientMetrics, name };
         for entry in cluster.describe_config(&resource, false).await? {
-            out.line(&format!("  {}={}", entry.name, entry.value.unwrap_or_default()))?;
+            out.line(&format!("  {}={}", entry.name, shown(&entry.value.unwrap_or_default())))?;
         }
     }
     Ok(())

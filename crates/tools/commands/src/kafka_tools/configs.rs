@@ -8,6 +8,7 @@ use ottla_protocol::ErrorCode;
 
 pub(super) use self::entity::Entity;
 use super::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
+use super::terminal::shown;
 use super::{Exit, error, exit, invalid, join_with, parse, quotas, scram, usage, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
@@ -234,7 +235,7 @@ async fn show(entity: &Entity, all: bool, cluster: &mut Cluster, out: &mut Out) 
     };
     for name in wanted {
         let own = |entry: &&ConfigEntry| all || dynamic(kind, &name, entry);
-        out.line(&match (name.as_str(), all) {
+        out.line(&match (&*shown(&name), all) {
             ("", _) => format!("Default configs for {} in the cluster are:", entity.kind),
             (name, true) => format!("All configs for {} {name} are:", singular(entity)),
             (name, false) => format!("Dynamic configs for {} {name} are:", singular(entity)),
@@ -242,7 +243,7 @@ async fn show(entity: &Entity, all: bool, cluster: &mut Cluster, out: &mut Out) 
         let entries =
             cluster.describe_config(&ConfigResource { kind, name: name.clone() }, false).await?;
         for entry in entries.iter().filter(own) {
-            out.line(&line(entry))?;
+            out.line(&shown(&line(entry)))?;
         }
     }
     Ok(())

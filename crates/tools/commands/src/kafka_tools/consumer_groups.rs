@@ -4,7 +4,7 @@ mod describe;
 
 use super::group_tool::delete::{self, Deletion};
 use super::group_tool::reset::{self, Reset};
-use super::group_tool::{self, ACTIONS, GroupKind};
+use super::group_tool::{self, ACTIONS, Completion, GroupKind};
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{Exit, parse, usage, validate};
 use crate::client::Cluster;
@@ -74,7 +74,11 @@ pub(super) fn main(arguments: &[String]) -> Exit {
         "describe" => describe::run(&options, cluster, out).await,
         "delete" => {
             let names = KIND.select(&options, cluster).await?;
-            Deletion::check(KIND, names, cluster).await?.run(cluster, out).await.map(drop)
+            Deletion::check(KIND, names, cluster)
+                .await?
+                .run(cluster, out)
+                .await
+                .map(|it| it.completion)
         }
         "reset-offsets" => reset_offsets(&options, cluster, out).await,
         _ => {
@@ -103,7 +107,11 @@ fn usage_error(options: &Options, action: &str) -> Option<String> {
     Some(text.to_owned())
 }
 
-async fn reset_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+async fn reset_offsets(
+    options: &Options,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome<Completion> {
     let mut reset = Reset::new(KIND, options)?;
     // `--all-topics` overrides `--topic`.
     let is_for_all = options.has("all-topics");
@@ -111,7 +119,9 @@ async fn reset_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out) 
     if !options.has("execute") && !options.has("dry-run") {
         print_tool_error(NO_EXECUTE);
     }
-    for group in &KIND.select(options, cluster).await? {
+    let groups = KIND.select(options, cluster).await?;
+    reset.check_export(&groups)?;
+    for group in &groups {
         let state = cluster.describe_group_or_none(group).await?.map(|found| found.state);
         if reset.skip_if_active(group, state.as_deref(), out)? {
             continue;
@@ -128,5 +138,5 @@ async fn reset_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out) 
         };
         reset.run(group, partitions, &current, cluster, out).await?;
     }
-    reset.print(out)
+    reset.finish(out)
 }

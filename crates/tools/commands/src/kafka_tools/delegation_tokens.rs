@@ -6,6 +6,7 @@ use bytes::Bytes;
 use ottla_protocol::messages::describe_delegation_token_response::DescribedDelegationToken;
 
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
+use super::terminal::shown;
 use super::{Exit, error, exit_with, invalid, parse, usage, with_cluster};
 use crate::client::Cluster;
 use crate::failure::{Outcome, print_tool_error};
@@ -171,7 +172,7 @@ fn row(cells: [&str; 5], times: [i64; 3], out: &mut Out) -> Outcome {
 }
 
 fn line(cells: [&str; 5], times: [&str; 3], out: &mut Out) -> Outcome {
-    let [id, hmac, owner, requester, renewers] = cells;
+    let [id, hmac, owner, requester, renewers] = cells.map(shown);
     let [issued, until, most] = times;
     out.line(&format!(
         "\n{id:<15} {hmac:<30} {owner:<15} {requester:<15} {renewers:<25} {issued:<15} {until:<15} \

@@ -12,6 +12,7 @@ use ottla_protocol::records::{
 
 use self::decode::Decoder;
 use super::options::{Options, Spec};
+use super::terminal::shown;
 use super::{Exit, exit, parse, usage};
 use crate::client::consume::LIMITS;
 use crate::failed;
@@ -63,12 +64,15 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     };
     let config = dump_config(&options).or_else(|error| usage(&SPEC, &error))?;
     let mut out = Out::for_kafka_tool();
+    if options.has("index-sanity-check") {
+        out.outlive_reader();
+    }
     let mut paths = files.split(',').map(str::trim).filter(|path| !path.is_empty());
     let done = paths.try_for_each(|path| {
         out.line(&format!("Dumping {path}"))?;
         dump(Path::new(path), &options, &config, &mut out)
     });
-    exit(out.flush().and(done))
+    exit(done.and(out.flush()))
 }
 
 fn dump_config(options: &Options) -> Result<DumpConfig, String> {
@@ -255,5 +259,5 @@ fn print_record(
         line.push_str(if line.is_empty() && !contents.is_empty() { "|" } else { "" });
         line.push_str(&contents);
     }
-    out.line(&line)
+    out.line(&shown(&line))
 }

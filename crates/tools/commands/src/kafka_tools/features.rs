@@ -9,6 +9,7 @@ use super::error::message_of;
 use super::options::{
     BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names,
 };
+use super::terminal::print_line;
 use super::{Exit, exit, invalid, join_with, parse, with_cluster};
 use crate::client::admin::cluster::UpgradeType;
 use crate::failed;
@@ -148,7 +149,7 @@ fn unknown_version(name: &str) -> String {
 
 fn update(options: &Options, change: Change) -> Outcome {
     if options.has("metadata") {
-        println!(" `metadata` flag is deprecated and may be removed in a future release.");
+        print_line(" `metadata` flag is deprecated and may be removed in a future release.")?;
     }
     let levels = wanted(options, change)?;
     let dry = options.has("dry-run");

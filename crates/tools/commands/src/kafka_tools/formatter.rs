@@ -6,7 +6,9 @@ use ottla_protocol::records::{Record, TimestampType};
 
 use self::internal::{FORMATTERS, InternalFormatter};
 use super::options::Options;
+use super::terminal::is_terminal;
 use crate::client::TopicPartition;
+use crate::client::text::escape_json;
 use crate::failure::{Failure, Outcome};
 use crate::io::fields::Fields;
 
@@ -15,7 +17,10 @@ const PACKAGE: &str = "org.apache.kafka.tools.consumer.";
 
 /// The console consumers' `--formatter`.
 #[derive(Debug)]
-pub(super) struct Formatter(Class);
+pub(super) struct Formatter {
+    class: Class,
+    is_for_terminal: bool,
+}
 
 #[derive(Debug)]
 enum Class {
@@ -26,14 +31,15 @@ enum Class {
 
 impl Formatter {
     pub(super) fn new(options: &Options) -> Outcome<Self> {
+        let formatter = |class| Self { class, is_for_terminal: is_terminal() };
         let class = options.value("formatter").unwrap_or("DefaultMessageFormatter");
         if class.ends_with("DefaultMessageFormatter") {
-            return fields(options).map(Class::Default).map(Self);
+            return fields(options).map(Class::Default).map(formatter);
         }
         let name = class.trim_start_matches(PACKAGE);
         match FORMATTERS.iter().find(|known| known.0 == name) {
-            Some(known) => Ok(Self(Class::Internal(known))),
-            None if name == "NoOpMessageFormatter" => Ok(Self(Class::NoOp)),
+            Some(known) => Ok(formatter(Class::Internal(known))),
+            None if name == "NoOpMessageFormatter" => Ok(formatter(Class::NoOp)),
             None => Err(Failure::Usage(format!(
                 "unsupported formatter {class}: expected {PACKAGE}NAME, where NAME is one of \
                  DefaultMessageFormatter, NoOpMessageFormatter, {}",
@@ -42,7 +48,7 @@ impl Formatter {
         }
     }
 
-    /// Formats a record. Only a share group has a `delivery_count`.
+    /// Formats a record, which is escaped for a terminal. Only a share group has a `delivery_count`.
     pub(super) fn line(
         &self,
         partition: &TopicPartition,
@@ -50,9 +56,18 @@ impl Formatter {
         kind: TimestampType,
         delivery_count: Option<i16>,
     ) -> Outcome<Vec<u8>> {
-        match &self.0 {
-            Class::Default(fields) => fields.line(partition, record, kind, delivery_count),
-            Class::Internal(formatter) => formatter.line(record),
+        match &self.class {
+            Class::Default(fields) => {
+                let escaped = self.is_for_terminal.then(|| fields.escaped(record));
+                fields.line(partition, escaped.as_ref().unwrap_or(record), kind, delivery_count)
+            }
+            Class::Internal(formatter) => {
+                let line = formatter.line(record)?;
+                if !self.is_for_terminal {
+                    return Ok(line);
+                }
+                Ok(escape_json(&String::from_utf8_lossy(&line)).into_owned().into_bytes())
+            }
             Class::NoOp => Ok(Vec::new()),
         }
     }
@@ -77,6 +92,14 @@ mod tests {
     use super::*;
 
     fn line(properties: &[&str], value: Option<&'static [u8]>) -> Outcome<String> {
+        line_for(false, properties, value)
+    }
+
+    fn line_for(
+        is_for_terminal: bool,
+        properties: &[&str],
+        value: Option<&'static [u8]>,
+    ) -> Outcome<String> {
         let words = properties.iter().flat_map(|pair| ["--formatter-property", pair]);
         let words: Vec<_> = words.map(str::to_owned).collect();
         let record = Record {
@@ -87,7 +110,7 @@ mod tests {
             headers: Vec::new(),
         };
         let formatter = Formatter::new(&Options::parse(&SPEC, &words).unwrap())?;
-        let line = formatter.line(
+        let line = Formatter { is_for_terminal, ..formatter }.line(
             &TopicPartition::new("t", 0),
             &record,
             TimestampType::CreateTime,
@@ -115,6 +138,15 @@ mod tests {
         ] {
             assert_eq!(line(properties, Some(b"v")).unwrap(), want, "{properties:?}");
         }
+    }
+
+    #[test]
+    fn a_terminal_gets_escaped_data_between_the_users_separators() {
+        let (properties, value) = (["print.key=true", "line.separator=\n\n"], b"a\x1b[2J\nb");
+        assert_eq!(line(&properties, Some(value)).unwrap(), "null\ta\x1b[2J\nb\n\n");
+        assert_eq!(line_for(true, &properties, Some(value)).unwrap(), "null\ta\\u{1b}[2J\\nb\n\n");
+        let short = ["value.deserializer=ShortDeserializer"];
+        assert_eq!(line_for(true, &short, Some(&[0, 10])).unwrap(), "10\n");
     }
 
     #[test]

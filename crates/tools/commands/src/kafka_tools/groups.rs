@@ -4,6 +4,7 @@ use ottla_protocol::messages::list_groups_response::ListedGroup;
 
 use super::group_tool::{GroupKind, capitalize, group_type};
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
+use super::terminal::shown;
 use super::{Exit, exit_command, invalid, parse, validate, with_cluster};
 use crate::failure::Outcome;
 
@@ -54,11 +55,11 @@ fn list(options: &Options) -> Outcome {
         groups.retain(|group| is_wanted(group, options, kind.as_deref()));
         // All columns have the width of the longest cell.
         let cells = groups.iter().flat_map(|group| [&group.group_id, &group.protocol_type]);
-        let width = cells.map(|cell| cell.chars().count()).max().unwrap_or(0).max(WIDTH);
+        let width = cells.map(|cell| shown(cell).chars().count()).max().unwrap_or(0).max(WIDTH);
         out.line(&format!("{:<width$} {:<width$} {:<width$}", "GROUP", "TYPE", "PROTOCOL"))?;
         for group in &groups {
-            let (kind, protocol) = (capitalize(&group_type(group)), &*group.protocol_type);
-            let id = &*group.group_id;
+            let kind = capitalize(&group_type(group));
+            let (id, protocol) = (shown(&group.group_id), shown(&group.protocol_type));
             out.line(&format!("{id:<width$} {kind:<width$} {protocol:<width$} "))?;
         }
         Ok(())

@@ -39,6 +39,7 @@ mod share_groups;
 mod storage;
 mod streams_groups;
 mod table;
+mod terminal;
 mod topics;
 mod transactions;
 
@@ -123,12 +124,15 @@ fn unknown(name: &str) -> String {
     format!("ottla: unknown tool {name}; the supported Kafka tools are:\n{}", tools.join("\n"))
 }
 
-/// Waits for a broker, and runs the `work` of an admin tool.
+/// Waits for a broker, and runs the `work` of an admin tool. A closed output neither interrupts it nor hides its failure.
 fn with_cluster(
     options: &Options,
     work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
 ) -> Outcome {
-    ClientConfig::new(options, Client::Admin, &[])?.run(options, work)
+    ClientConfig::new(options, Client::Admin, &[])?.run(options, async |cluster, out| {
+        out.outlive_reader();
+        work(cluster, out).await
+    })
 }
 
 /// Parses the arguments. Prints a usage error, the help or the version itself, and returns `Err(exit code)`.

@@ -2,6 +2,7 @@
 
 use super::configs::Entity;
 use super::scram::{self, is_mechanism};
+use super::terminal::shown;
 use super::{invalid, join_with};
 use crate::client::Cluster;
 use crate::client::admin::quotas::Quotas;
@@ -33,10 +34,11 @@ pub(super) async fn describe(entities: &[Entity], cluster: &mut Cluster, out: &m
     for quotas in cluster.describe_client_quotas(&filter, STRICT).await? {
         let values = quotas.values.iter().map(|(key, value)| format!("{key}={value:?}"));
         let values = join_with(values, ", ");
-        out.line(&format!("Quota configs for {} are {values}", describe_entity(&quotas)))?;
+        out.line(&format!("Quota configs for {} are {values}", shown(&describe_entity(&quotas))))?;
     }
     if let [Entity { kind: "users", name: user }] = entities {
         for (name, credentials) in scram::describe(cluster, user.as_deref()).await? {
+            let name = shown(&name);
             out.line(&format!(
                 "SCRAM credential configs for user-principal '{name}' are {credentials}"
             ))?;

@@ -11,6 +11,7 @@ use ottla_platform::{Errno, Sibling, Signal};
 use ottla_server::Options as Configuration;
 
 use super::options::{Options, Spec};
+use super::terminal::print_line;
 use super::{Exit, exit, parse};
 use crate::failed;
 use crate::failure::{Failure, Outcome, print_tool_error};
@@ -35,7 +36,7 @@ struct Broker {
 pub(super) fn main(arguments: &[String]) -> Exit {
     let options = parse(&SPEC, arguments)?;
     if options.has("node-id") && options.has("process-role") {
-        println!("--node-id takes precedence over --process-role");
+        exit(print_line("--node-id takes precedence over --process-role"))?;
     }
     match stop(&options) {
         // `Exit` carries any exit code in `Err`, including 0.
@@ -49,7 +50,7 @@ fn stop(options: &Options) -> Outcome<u8> {
     let signal = signal()?;
     let brokers = brokers()?;
     if brokers.is_empty() {
-        println!("No kafka server to stop");
+        print_line("No kafka server to stop")?;
         return Ok(1);
     }
     let mut failures = Vec::new();

@@ -5,10 +5,11 @@ use std::iter::repeat_n;
 use super::group_tool::delete::Deletion;
 use super::group_tool::reset::{self, Reset};
 use super::group_tool::{
-    self, ACTIONS, Column, GroupKind, coordinator_address, or_missing, print_error, print_table,
-    takes_one_of, without_class,
+    self, ACTIONS, Column, Completion, GroupKind, coordinator_address, or_missing, print_error,
+    print_table, takes_one_of, without_class,
 };
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
+use super::terminal::{print_notice, shown};
 use super::{Exit, error, parse, usage, validate};
 use crate::client::Cluster;
 use crate::client::admin::groups::Group;
@@ -66,7 +67,11 @@ pub(super) fn main(arguments: &[String]) -> Exit {
         "describe" => describe(&options, cluster, out).await,
         "delete" => {
             let names = KIND.select(&options, cluster).await?;
-            Deletion::check(KIND, names, cluster).await?.run(cluster, out).await.map(drop)
+            Deletion::check(KIND, names, cluster)
+                .await?
+                .run(cluster, out)
+                .await
+                .map(|it| it.completion)
         }
         "reset-offsets" => reset_offsets(&options, cluster, out).await,
         _ => delete_offsets(&options, cluster, out).await,
@@ -98,7 +103,7 @@ fn usage_error(options: &Options, action: &str) -> Option<String> {
     own.or_else(|| group_tool::usage_error(options, action, &["members", "offsets", "state"]))
 }
 
-async fn describe(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+async fn describe(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome<Completion> {
     let mut names = KIND.select(options, cluster).await?;
     names.sort();
     let mut groups = Vec::new();
@@ -114,10 +119,7 @@ async fn describe(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Ou
         match group.state.as_str() {
             "Dead" => print_error(out, &format!("Share group '{}' does not exist.", group.id))?,
             "Empty" => {
-                print_tool_error(format_args!(
-                    "\nShare group '{}' has no active members.",
-                    group.id
-                ));
+                print_notice(&format!("Share group '{}' has no active members.", group.id));
             }
             _ => {}
         }
@@ -127,7 +129,7 @@ async fn describe(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Ou
             print_members(group, verbose, out)?;
         }
     }
-    Ok(())
+    Ok(Completion::complete_if(groups.iter().all(|group| group.state != "Dead")))
 }
 
 async fn print_offsets(
@@ -144,7 +146,7 @@ async fn print_offsets(
         rows.push((partition, state.ok().filter(|state| state.start.is_some())));
     }
     if rows.is_empty() {
-        return out.line(&format!("\nShare group '{group}' has no offset information."));
+        return out.line(&format!("\nShare group '{}' has no offset information.", shown(group)));
     }
     let states = || rows.iter().map(|(_, state)| *state);
     let epochs = states().map(|state| or_missing(state.and_then(|state| state.leader_epoch)));
@@ -195,7 +197,11 @@ fn print_members(group: &Group, verbose: bool, out: &mut Out) -> Outcome {
     print_table(out, columns)
 }
 
-async fn reset_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+async fn reset_offsets(
+    options: &Options,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome<Completion> {
     let group = options.value("group").unwrap_or_default();
     let mut reset = Reset::new(KIND, options)?;
     match cluster.require_share_group(group).await {
@@ -222,17 +228,23 @@ async fn reset_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out) 
             reset::existing_partitions(cluster, &group_tool::scopes(options, "topic")?).await?;
     }
     reset.run(group, partitions, &current, cluster, out).await?;
-    reset.print(out)
+    reset.finish(out)
 }
 
-async fn delete_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+async fn delete_offsets(
+    options: &Options,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome<Completion> {
     let group = options.value("group").unwrap_or_default();
     let mut topics = options.values("topic");
     topics.sort_unstable();
     topics.dedup();
     let status = |failure: &Failure| format!("Error: {}", error::message_of(failure));
+    let mut is_complete = false;
     let statuses: Vec<_> = match cluster.delete_share_group_offsets(group, &topics).await {
         Ok(results) => {
+            is_complete = topics.iter().all(|topic| matches!(results.get(*topic), Some(Ok(()))));
             let of_topic = |topic: &&str| match results.get(*topic) {
                 Some(Ok(())) => "Successful".to_owned(),
                 Some(Err(failure)) => status(failure),
@@ -248,5 +260,6 @@ async fn delete_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out)
     };
     out.line("")?;
     let columns = [Column::names("TOPIC", topics), Column::fixed("STATUS", 0, statuses)];
-    print_table(out, columns.map(Some))
+    print_table(out, columns.map(Some))?;
+    Ok(Completion::complete_if(is_complete))
 }

@@ -8,6 +8,7 @@ use ottla_server::{FirstVoters, Format, Options as Configuration, RealDisk};
 use ottla_storage::dirs::MetaProperties;
 
 use super::options::{Options, Spec};
+use super::terminal::print_line;
 use super::{Exit, exit, usage};
 use crate::failure::{Failure, Outcome, print_tool_error};
 use crate::scram::parse_add_scram;
@@ -119,25 +120,25 @@ fn info(options: &Options) -> Exit {
     }
     let list = |one: &str, several: &str, items: &[String]| {
         let head = if items.len() == 1 { one } else { several };
-        println!("{head}:\n  {}\n", items.join("\n  "));
+        exit(print_line(&format!("{head}:\n  {}\n", items.join("\n  "))))
     };
     if !found.is_empty() {
         found.sort();
-        list("Found log directory", "Found log directories", &found);
+        list("Found log directory", "Found log directories", &found)?;
     }
     if let Some(meta) = meta {
         let directory = meta.directory_id.map(|id| format!("directory.id={id}, "));
-        println!(
+        exit(print_line(&format!(
             "Found metadata: {{cluster.id={}, {}node.id={}, version=1}}\n",
             meta.cluster_id,
             directory.unwrap_or_default(),
             meta.node_id
-        );
+        )))?;
     }
     if problems.is_empty() {
         return Ok(());
     }
-    list("Found problem", "Found problems", &problems);
+    list("Found problem", "Found problems", &problems)?;
     Err(1)
 }
 

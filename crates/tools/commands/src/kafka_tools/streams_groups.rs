@@ -10,7 +10,7 @@ use ottla_protocol::messages::streams_group_describe_response::{DescribedGroup, 
 
 use super::group_tool::delete::{self, Deletion};
 use super::group_tool::reset::{self, Reset};
-use super::group_tool::{self, ACTIONS, GroupKind, takes_one_of};
+use super::group_tool::{self, ACTIONS, Completion, GroupKind, takes_one_of};
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{Exit, error, parse, usage, validate};
 use crate::client::{Cluster, TopicPartition};
@@ -73,15 +73,13 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     let options = parse(&SPEC, arguments)?;
     let action = options.action(&ACTIONS).or_else(|error| usage(&SPEC, &error))?;
     validate(&SPEC, usage_error(&options, action))?;
-    let mut is_complete = true;
     KIND.run(&options, async |cluster, out| match action {
         "list" => group_tool::list::run(KIND, &options, cluster, out).await,
-        "describe" => describe::run(&options, cluster, out).await.map(|all| is_complete = all),
+        "describe" => describe::run(&options, cluster, out).await.map(Completion::complete_if),
         "delete" => delete_groups(&options, cluster, out).await,
         "reset-offsets" => reset_offsets(&options, cluster, out).await,
         _ => delete_offsets(&options, cluster, out).await,
-    })?;
-    if is_complete { Ok(()) } else { Err(1) }
+    })
 }
 
 fn usage_error(options: &Options, action: &str) -> Option<String> {
@@ -123,7 +121,11 @@ fn usage_error(options: &Options, action: &str) -> Option<String> {
     options.conflict(&[("input-topic", &["list", "describe"])])
 }
 
-async fn delete_groups(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+async fn delete_groups(
+    options: &Options,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome<Completion> {
     let names = KIND.select(options, cluster).await?;
     let deletion = Deletion::check(KIND, names, cluster).await?;
     // Read the topologies first: they are deleted with their groups.
@@ -135,16 +137,23 @@ async fn delete_groups(options: &Options, cluster: &mut Cluster, out: &mut Out) 
         }
     }
     let deleted = deletion.run(cluster, out).await?;
-    internal.retain(|(group, topics)| deleted.contains(group) && !topics.is_empty());
-    internal_topics::delete_with_groups(&internal, cluster, out).await
+    internal.retain(|(group, topics)| deleted.groups.contains(group) && !topics.is_empty());
+    Ok(deleted.completion.and(internal_topics::delete_with_groups(&internal, cluster, out).await?))
 }
 
-async fn reset_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+async fn reset_offsets(
+    options: &Options,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome<Completion> {
     let mut reset = Reset::new(KIND, options)?;
     let scopes = group_tool::scopes(options, "input-topic")?;
     // Without a topology, only explicit partitions can be reset, and only to a fixed position.
     let needs_topology = options.has("all-input-topics") || reset.is_relative();
-    for group in &KIND.select(options, cluster).await? {
+    let groups = KIND.select(options, cluster).await?;
+    reset.check_export(&groups)?;
+    let mut completion = Completion::Complete;
+    for group in &groups {
         let description = match cluster.require_streams_group(group, false).await {
             Ok((_, description)) => Some(description),
             Err(failure) if failure.is_not_found() && !needs_topology => None,
@@ -172,13 +181,19 @@ async fn reset_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out) 
         let was_reset = reset.run(group, partitions, &current, cluster, out).await?;
         let has_committed = was_reset && options.has("execute");
         if has_committed && let Some(description) = description {
-            internal_topics::delete_after_reset(options, &description, cluster, out).await?;
+            let deletion =
+                internal_topics::delete_after_reset(options, &description, cluster, out).await?;
+            completion = completion.and(deletion);
         }
     }
-    reset.print(out)
+    Ok(reset.finish(out)?.and(completion))
 }
 
-async fn delete_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+async fn delete_offsets(
+    options: &Options,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome<Completion> {
     let group = options.value("group").unwrap_or_default();
     if !options.has("all-input-topics") {
         let scopes = group_tool::scopes(options, "input-topic")?;

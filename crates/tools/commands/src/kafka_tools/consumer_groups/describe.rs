@@ -4,26 +4,33 @@ use super::KIND;
 use crate::client::Cluster;
 use crate::client::admin::groups::{Group, GroupMember};
 use crate::client::admin::lag::PartitionLag;
-use crate::failure::{Outcome, print_tool_error};
+use crate::failure::Outcome;
 use crate::io::output::{Out, partition_lists};
-use crate::kafka_tools::group_tool::{MISSING, coordinator_address, or_missing, width};
+use crate::kafka_tools::group_tool::{Completion, MISSING, coordinator_address, or_missing, width};
 use crate::kafka_tools::options::Options;
+use crate::kafka_tools::terminal::{print_notice, shown};
 
 /// The minimum width of an assignment column.
 const ASSIGNMENT_WIDTH: usize = 20;
 
-pub(super) async fn run(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+pub(super) async fn run(
+    options: &Options,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome<Completion> {
+    let mut completion = Completion::Complete;
     for name in KIND.select(options, cluster).await? {
         let group = cluster.describe_group(&name).await?;
         if group.state == "Dead" {
             // Brokers before 4.0 report an unknown group as dead.
-            print_tool_error(format_args!("\nConsumer group '{name}' does not exist."));
+            print_notice(&format!("Consumer group '{name}' does not exist."));
+            completion = Completion::Incomplete;
             continue;
         }
         if group.members.is_empty() {
-            print_tool_error(format_args!("\nConsumer group '{name}' has no active members."));
+            print_notice(&format!("Consumer group '{name}' has no active members."));
         } else if group.state.ends_with("Rebalance") || group.state == "Reconciling" {
-            print_tool_error(format_args!("\nWarning: Consumer group '{name}' is rebalancing."));
+            print_notice(&format!("Warning: Consumer group '{name}' is rebalancing."));
         }
         let verbose = options.has("verbose");
         if options.has("members") {
@@ -35,7 +42,7 @@ pub(super) async fn run(options: &Options, cluster: &mut Cluster, out: &mut Out)
             offsets(&group, &rows, verbose, out)?;
         }
     }
-    Ok(())
+    Ok(completion)
 }
 
 fn offsets(group: &Group, rows: &[PartitionLag], verbose: bool, out: &mut Out) -> Outcome {
@@ -51,7 +58,8 @@ fn offsets(group: &Group, rows: &[PartitionLag], verbose: bool, out: &mut Out) -
     let (c, h) = (width(&consumers), width(&hosts));
     out.line("")?;
     let mut line = |cells: [&str; 10]| {
-        let [name, topic, part, epoch, current, end, lag, consumer, host, client] = cells;
+        let [name, topic, part, epoch, current, end, lag, consumer, host, client] =
+            cells.map(shown);
         let mut line = format!("{name:<g$} {topic:<t$} {part:<10} ");
         if verbose {
             line.push_str(&format!("{epoch:<15} "));
@@ -106,7 +114,8 @@ fn members(group: &Group, verbose: bool, out: &mut Out) -> Outcome {
     let i = column(|m| m.instance.as_deref().unwrap_or_default()).max(17);
     out.line("")?;
     let mut line = |cells: [&str; 10]| {
-        let [name, id, instance, host, client, count, epoch, now, target_epoch, target] = cells;
+        let [name, id, instance, host, client, count, epoch, now, target_epoch, target] =
+            cells.map(shown);
         let mut line = format!("{name:<g$} {id:<c$} ");
         if with_instance {
             line.push_str(&format!("{instance:<i$} "));
@@ -158,12 +167,12 @@ fn state(group: &Group, address: &str, verbose: bool, out: &mut Out) -> Outcome 
     let (g, c) = (width([&group.id]), coordinator.len().max(25));
     out.line("")?;
     let mut line = |cells: [&str; 7]| {
-        let [name, coordinator, assignor, state, epoch, target, count] = cells;
+        let [name, coordinator, assignor, state, epoch, target, count] = cells.map(shown);
         let mut line = format!("{name:<g$} {coordinator:<c$} {assignor:<20} {state:<20} ");
         if verbose {
             line.push_str(&format!("{epoch:<15} {target:<25} "));
         }
-        out.line(&(line + count))
+        out.line(&(line + &count))
     };
     line([
         "GROUP",

@@ -2,11 +2,12 @@
 
 use ottla_protocol::ErrorCode;
 
-use super::{Column, GroupKind, MISSING, capitalize, print_error, print_table};
+use super::{Column, Completion, GroupKind, MISSING, capitalize, print_error, print_table};
 use crate::client::admin::reset::TopicScope;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, check};
 use crate::io::output::Out;
+use crate::kafka_tools::terminal::shown;
 use crate::kafka_tools::{error, join_with};
 
 /// The groups to delete, and those that cannot be deleted.
@@ -15,6 +16,15 @@ pub(in crate::kafka_tools) struct Deletion {
     pub(in crate::kafka_tools) groups: Vec<String>,
     /// Each rejected group with the reason.
     rejected: Vec<(String, String)>,
+    /// How many of the rejected groups do not exist.
+    missing: usize,
+}
+
+/// The result of a [`Deletion`].
+pub(in crate::kafka_tools) struct Deleted {
+    pub(in crate::kafka_tools) groups: Vec<String>,
+    /// A group that does not exist counts as deleted, because cleanup scripts rely on that.
+    pub(in crate::kafka_tools) completion: Completion,
 }
 
 impl Deletion {
@@ -26,7 +36,9 @@ impl Deletion {
         cluster: &mut Cluster,
     ) -> Outcome<Self> {
         let (class, other_type) = match kind {
-            GroupKind::Consumer => return Ok(Self { kind, groups: names, rejected: Vec::new() }),
+            GroupKind::Consumer => {
+                return Ok(Self { kind, groups: names, rejected: Vec::new(), missing: 0 });
+            }
             GroupKind::Share => {
                 (format!("{}.GroupIdNotFoundException", error::EXCEPTIONS), "is not a share group")
             }
@@ -36,7 +48,7 @@ impl Deletion {
             ),
         };
         let listed = kind.list(cluster).await?;
-        let mut deletion = Self { kind, groups: Vec::new(), rejected: Vec::new() };
+        let mut deletion = Self { kind, groups: Vec::new(), rejected: Vec::new(), missing: 0 };
         for name in names {
             let found = listed.iter().find(|group| *group.group_id == *name);
             let subject = format!("{} group '{name}'", capitalize(kind.name()));
@@ -45,7 +57,10 @@ impl Deletion {
                     deletion.groups.push(name);
                     continue;
                 }
-                None => format!("{class}: Group '{name}' {other_type}."),
+                None => {
+                    deletion.missing += usize::from(is_missing(&name, cluster).await);
+                    format!("{class}: Group '{name}' {other_type}.")
+                }
                 Some("Dead") => {
                     format!("java.lang.IllegalStateException: {subject} group state is DEAD.")
                 }
@@ -58,17 +73,18 @@ impl Deletion {
         Ok(deletion)
     }
 
-    /// Deletes the groups, prints the outcome, and returns the deleted ones.
+    /// Deletes the groups, and prints the outcome.
     pub(in crate::kafka_tools) async fn run(
         mut self,
         cluster: &mut Cluster,
         out: &mut Out,
-    ) -> Outcome<Vec<String>> {
+    ) -> Outcome<Deleted> {
         let mut deleted = Vec::new();
         for group in self.groups {
             match cluster.delete_group(&group).await {
                 Ok(()) => deleted.push(group),
                 Err(failure @ Failure::Refused(_)) => {
+                    self.missing += usize::from(failure.code() == Some(ErrorCode::GroupIdNotFound));
                     self.rejected.push((group, error::with_class(&failure)));
                 }
                 Err(failure) => return Err(failure),
@@ -79,18 +95,29 @@ impl Deletion {
             GroupKind::Streams => (format!("'{}'", deleted.join("', '")), "."),
             _ => (join_with(deleted.iter().map(|group| format!("'{group}'")), ", "), ""),
         };
+        let names = shown(&names);
+        let completion = Completion::complete_if(self.rejected.len() == self.missing);
         if self.rejected.is_empty() {
             out.line(&format!("Deletion of requested {kind} groups ({names}) was successful."))?;
-            return Ok(deleted);
+            return Ok(Deleted { groups: deleted, completion });
         }
         print_error(out, &format!("Deletion of some {kind} groups failed:"))?;
         for (group, reason) in &self.rejected {
-            out.line(&format!("* Group '{group}' could not be deleted due to: {reason}"))?;
+            out.line(&shown(&format!("* Group '{group}' could not be deleted due to: {reason}")))?;
         }
         if !deleted.is_empty() {
             out.line(&format!("\nThese {kind} groups were deleted successfully: {names}{stop}"))?;
         }
-        Ok(deleted)
+        Ok(Deleted { groups: deleted, completion })
+    }
+}
+
+/// Whether the coordinator confirms that no group has this id. A listing also omits the groups of other types, and those
+/// that ACLs or an outage hide.
+async fn is_missing(group: &str, cluster: &mut Cluster) -> bool {
+    match cluster.describe_any_group(group).await {
+        Ok(found) => found.state == "Dead",
+        Err(failure) => failure.code() == Some(ErrorCode::GroupIdNotFound),
     }
 }
 
@@ -101,7 +128,7 @@ pub(in crate::kafka_tools) async fn committed_offsets(
     scopes: &[TopicScope],
     cluster: &mut Cluster,
     out: &mut Out,
-) -> Outcome {
+) -> Outcome<Completion> {
     let status = |code| match check("", code, None) {
         Ok(()) => "Successful".to_owned(),
         Err(failure) => format!("Error: {}", error::with_class(&failure)),
@@ -133,6 +160,8 @@ pub(in crate::kafka_tools) async fn committed_offsets(
             codes
         }
     };
+    // So far, the rows are those of the unknown topics.
+    let is_complete = rows.is_empty() && !codes.is_empty() && codes.values().all(|code| *code == 0);
     rows.extend(
         codes.into_iter().map(|(p, code)| (p.topic, p.partition.to_string(), status(code))),
     );
@@ -143,5 +172,6 @@ pub(in crate::kafka_tools) async fn committed_offsets(
         Column::fixed("PARTITION", 10, rows.iter().map(|row| &row.1)),
         Column::fixed("STATUS", 15, rows.iter().map(|row| &row.2)),
     ];
-    print_table(out, columns.map(Some))
+    print_table(out, columns.map(Some))?;
+    Ok(Completion::complete_if(is_complete))
 }

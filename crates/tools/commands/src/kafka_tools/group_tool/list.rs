@@ -1,10 +1,11 @@
 //! `--list`.
 
-use super::{Column, GroupKind, capitalize, group_type, print_table, width};
+use super::{Column, Completion, GroupKind, capitalize, group_type, print_table, width};
 use crate::client::Cluster;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::kafka_tools::options::Options;
+use crate::kafka_tools::terminal::shown;
 
 const CONSUMER_TYPES: [&str; 2] = ["Consumer", "Classic"];
 
@@ -13,7 +14,7 @@ pub(in crate::kafka_tools) async fn run(
     options: &Options,
     cluster: &mut Cluster,
     out: &mut Out,
-) -> Outcome {
+) -> Outcome<Completion> {
     let states = filter(options.value("state"), states(kind), "state")?;
     let types = filter(options.value("type"), &CONSUMER_TYPES, "types")?;
     let allows = |list: &[&str], word: &str| {
@@ -25,7 +26,8 @@ pub(in crate::kafka_tools) async fn run(
     let (with_state, with_type) = (options.has("state"), options.has("type"));
     let ids = || groups.iter().map(|group| &*group.group_id);
     if !with_state && !with_type {
-        return ids().try_for_each(|id| out.line(id));
+        ids().try_for_each(|id| out.line(&shown(id)))?;
+        return Ok(Completion::Complete);
     }
     let (margin, cell) = if kind == GroupKind::Consumer { (10, 20) } else { (0, 0) };
     let types = groups.iter().map(|group| capitalize(&group_type(group)));
@@ -35,7 +37,8 @@ pub(in crate::kafka_tools) async fn run(
         with_type.then(|| Column::fixed("TYPE", cell, types)),
         with_state.then(|| Column::fixed("STATE", cell, states)),
     ];
-    print_table(out, columns)
+    print_table(out, columns)?;
+    Ok(Completion::Complete)
 }
 
 const fn states(kind: GroupKind) -> &'static [&'static str] {

@@ -11,6 +11,7 @@ use ottla_protocol::messages::list_groups_response::ListedGroup;
 
 use super::client_config::{Client, ClientConfig};
 use super::options::Options;
+use super::terminal::shown;
 use super::{Exit, error, join_with};
 use crate::client::Cluster;
 use crate::client::admin::groups::Group;
@@ -32,6 +33,25 @@ pub(super) enum GroupKind {
     Consumer,
     Share,
     Streams,
+}
+
+/// Whether an action did all that the user asked for. It has already printed what it could not do.
+#[must_use]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Completion {
+    Complete,
+    Incomplete,
+}
+
+impl Completion {
+    pub(super) const fn complete_if(is_complete: bool) -> Self {
+        if is_complete { Self::Complete } else { Self::Incomplete }
+    }
+
+    /// The completion of two parts together.
+    pub(super) fn and(self, other: Self) -> Self {
+        if self == Self::Complete { other } else { self }
+    }
 }
 
 impl GroupKind {
@@ -74,30 +94,37 @@ impl GroupKind {
         Ok(names.map(str::to_owned).collect())
     }
 
-    /// Connects and runs an action. Like Kafka's tools, it prints a broker's error on standard output, and
-    /// only `kafka-streams-groups` then exits with 1.
+    /// Connects and runs an action. Like Kafka's tools, it prints a broker's error on standard output.
+    /// Unlike them, it exits with 1 after every failure.
     pub(super) fn run(
         self,
         options: &Options,
-        action: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
+        action: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome<Completion>,
     ) -> Exit {
+        let mut completion = Completion::Complete;
+        let work = async |cluster: &mut Cluster, out: &mut Out| {
+            out.outlive_reader();
+            completion = action(cluster, out).await?;
+            Ok(())
+        };
         let done = match self.wrong_value(options) {
             Some(error) if self == Self::Streams => Err(Failure::Usage(error)),
             Some(error) => Err(Failure::Failed(error)),
             None => {
                 let timeout = [("default.api.timeout.ms", options.value("timeout"))];
                 ClientConfig::new(options, Client::Admin, &timeout)
-                    .and_then(|config| config.run(options, action))
+                    .and_then(|config| config.run(options, work))
             }
         };
         let Err(failure @ (Failure::Refused(_) | Failure::Failed(_) | Failure::NotFound(_))) = done
         else {
-            return super::exit(done);
+            super::exit(done)?;
+            return if completion == Completion::Complete { Ok(()) } else { Err(1) };
         };
         let (mut out, why) = (Out::for_kafka_tool(), error::with_class(&failure));
         let message = format!("Executing {} group command failed due to {why}", self.name());
         super::exit(print_error(&mut out, &message).and_then(|()| out.flush()))?;
-        if self == Self::Streams { Err(1) } else { Ok(()) }
+        Err(1)
     }
 
     /// Returns the error that Kafka's tool gives for a repeated option or an invalid number.
@@ -185,7 +212,7 @@ pub(super) fn scopes(options: &Options, name: &str) -> Outcome<Vec<TopicScope>> 
 
 /// Prints an error that does not end the tool. Kafka's tools print these on standard output.
 pub(super) fn print_error(out: &mut Out, message: &str) -> Outcome {
-    out.line(&format!("\nError: {message}"))
+    out.line(&format!("\nError: {}", shown(message)))
 }
 
 /// Drops the exception class from a broker's error, where Kafka's tool prints only the message.
@@ -198,7 +225,7 @@ pub(super) fn without_class(failure: Failure) -> Failure {
 
 /// The width of a column of names.
 pub(super) fn width(texts: impl IntoIterator<Item: AsRef<str>>) -> usize {
-    texts.into_iter().map(|text| text.as_ref().chars().count()).max().unwrap_or(0).max(WIDTH)
+    texts.into_iter().map(|text| shown(text.as_ref()).chars().count()).max().unwrap_or(0).max(WIDTH)
 }
 
 pub(super) fn or_missing(value: Option<impl ToString>) -> String {
@@ -241,7 +268,8 @@ pub(super) fn print_table(
 ) -> Outcome {
     let columns: Vec<_> = columns.into_iter().flatten().collect();
     let mut line = |cell: &dyn Fn(&Column) -> &str| {
-        let cells = columns.iter().map(|column| format!("{:<1$}", cell(column), column.width));
+        let cells =
+            columns.iter().map(|column| format!("{:<1$}", shown(cell(column)), column.width));
         out.line(&join_with(cells, " "))
     };
     line(&|column| column.heading)?;

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use super::{Column, GroupKind, print_error, print_table, width};
+use super::{Column, Completion, GroupKind, print_error, print_table, width};
 use crate::client::admin::reset::{OffsetReset, ResetTarget, TopicScope};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, failed, print_tool_error};
 use crate::io::offsets_file::{Offsets, OffsetsFile, file_of, offsets_of};
 use crate::io::output::Out;
 use crate::kafka_tools::options::Options;
+use crate::kafka_tools::terminal::shown;
 use crate::kafka_tools::{error, join, join_with};
 use crate::time::{parse_iso_duration, parse_time};
 
@@ -32,23 +33,39 @@ pub(in crate::kafka_tools) struct Reset {
     file: Option<OffsetsFile>,
     should_execute: bool,
     should_export: bool,
-    /// Whether the files that are read and exported have a group column.
-    has_several_groups: bool,
+    /// The number of `--group` options. Unless it is 1, the files that are read and exported have a group column.
+    named_groups: usize,
     /// The groups handled so far, each with its new offsets.
     plans: Vec<(String, Vec<OffsetReset>)>,
+    completion: Completion,
 }
 
 impl Reset {
     pub(in crate::kafka_tools) fn new(kind: GroupKind, options: &Options) -> Outcome<Self> {
         let to = target(options)?;
         let file = file_of(&to)?;
-        let has_several_groups = options.values("group").len() != 1;
-        if has_several_groups && file.as_ref().is_some_and(|file| !file.names_groups()) {
+        let named_groups = options.values("group").len();
+        if named_groups != 1 && file.as_ref().is_some_and(|file| !file.names_groups()) {
             return Err(failed("the file has no group column, so it needs exactly one --group"));
         }
         let (should_execute, should_export) = (options.has("execute"), options.has("export"));
-        let plans = Vec::new();
-        Ok(Self { kind, to, file, should_execute, should_export, has_several_groups, plans })
+        let (plans, completion) = (Vec::new(), Completion::Complete);
+        Ok(Self { kind, to, file, should_execute, should_export, named_groups, plans, completion })
+    }
+
+    /// Rejects an export in which a spreadsheet would evaluate one of the group ids. An apostrophe before the id would
+    /// break `--from-file`.
+    pub(in crate::kafka_tools) fn check_export(&self, groups: &[String]) -> Outcome {
+        if self.should_export
+            && self.named_groups != 1
+            && let Some(group) = groups.iter().find(|group| may_start_formula(group))
+        {
+            return Err(Failure::Usage(format!(
+                "Nothing was reset or exported: a spreadsheet would run the group id {group:?} as a formula. Export \
+                 that group alone with one --group, which omits its id, or with `ottla group reset -o json`."
+            )));
+        }
+        Ok(())
     }
 
     /// Whether the new offsets depend on the current ones.
@@ -67,6 +84,7 @@ impl Reset {
         if self.kind != GroupKind::Share {
             self.plans.push((group.to_owned(), Vec::new()));
         }
+        self.completion = Completion::Incomplete;
         print_error(out, why)
     }
 
@@ -97,7 +115,13 @@ impl Reset {
     ) -> Outcome<bool> {
         if self.file.as_ref().is_some_and(|file| file.of(group).is_none()) {
             let why = format!("No reset plan for group {group} found.");
-            return self.skip(group, &why, out).map(|()| false);
+            let before = self.completion;
+            self.skip(group, &why, out)?;
+            if self.named_groups == 0 {
+                // With `--all-groups`, the file selects the groups.
+                self.completion = before;
+            }
+            return Ok(false);
         }
         let from_file = offsets_of(self.file.as_ref(), group)?;
         let partitions = from_file.map_or(partitions, |file| file.keys().cloned().collect());
@@ -144,15 +168,19 @@ impl Reset {
         })
     }
 
-    /// Prints the new offsets as a table or, with `--export`, as CSV.
-    pub(in crate::kafka_tools) fn print(&self, out: &mut Out) -> Outcome {
+    /// Prints the new offsets as a table or, with `--export`, as CSV. A skipped group makes the reset incomplete.
+    pub(in crate::kafka_tools) fn finish(&self, out: &mut Out) -> Outcome<Completion> {
+        self.print(out).map(|()| self.completion)
+    }
+
+    fn print(&self, out: &mut Out) -> Outcome {
         let rows =
             || self.plans.iter().flat_map(|(group, plan)| plan.iter().map(move |one| (group, one)));
         if self.should_export {
             for (group, OffsetReset { partition, to, .. }) in rows() {
                 let row = format!("{},{},{to}", csv(&partition.topic), partition.partition);
-                let group = if self.has_several_groups { csv(group) + "," } else { String::new() };
-                out.line(&(group + &row))?;
+                let group = if self.named_groups == 1 { String::new() } else { csv(group) + "," };
+                out.line(&shown(&(group + &row)))?;
             }
         }
         out.line("")?;
@@ -273,6 +301,12 @@ fn datetime(text: &str) -> Outcome<i64> {
         return Err(failed(format_args!("invalid time {text}: expected YYYY-MM-DDTHH:mm:SS.sss")));
     }
     parse_time(text).map_err(failed)
+}
+
+/// Whether a cell could begin a formula in this id. The message about a skipped group has the id without CSV's quotes.
+fn may_start_formula(group: &str) -> bool {
+    let mut cells = group.split([',', ';', '\t', '\r', '\n']);
+    cells.any(|cell| cell.trim_start_matches([' ', '"']).starts_with(['=', '+', '-', '@']))
 }
 
 /// Quotes a CSV field as Kafka's tool does: if it is long or may contain special characters.

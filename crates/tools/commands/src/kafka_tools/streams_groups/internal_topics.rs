@@ -9,8 +9,9 @@ use crate::client::Cluster;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::kafka_tools::error;
-use crate::kafka_tools::group_tool::print_error;
+use crate::kafka_tools::group_tool::{Completion, print_error};
 use crate::kafka_tools::options::Options;
+use crate::kafka_tools::terminal::shown;
 
 /// The internal topics that may be deleted with a group. A member chooses the topology, so a topic counts only
 /// if Kafka Streams would have given it that name.
@@ -39,12 +40,14 @@ pub(super) async fn delete_with_groups(
     internal: &[(String, Vec<String>)],
     cluster: &mut Cluster,
     out: &mut Out,
-) -> Outcome {
+) -> Outcome<Completion> {
     let mut errors = Vec::new();
+    let mut completion = Completion::Complete;
     for (group, topics) in internal {
         let failures = delete(topics, cluster).await?;
+        completion = completion.and(completion_of(&failures));
         for (topic, _) in &failures {
-            out.line(&format!("Failed to delete internal topic: {topic}"))?;
+            out.line(&format!("Failed to delete internal topic: {}", shown(topic)))?;
         }
         errors.extend(failures.first().map(|(_, failure)| {
             format!(
@@ -55,16 +58,18 @@ pub(super) async fn delete_with_groups(
     }
     if !errors.is_empty() {
         out.line("Deletion of some associated internal topics failed:")?;
-        return errors.iter().try_for_each(|line| out.line(line));
+        errors.iter().try_for_each(|line| out.line(&shown(line)))?;
+        return Ok(completion);
     }
     let groups: Vec<_> = internal.iter().map(|(group, _)| group.as_str()).collect();
     if groups.is_empty() {
-        return Ok(());
+        return Ok(completion);
     }
     out.line(&format!(
         "Deletion of associated internal topics of the streams groups ('{}') was successful.",
-        groups.join("', '")
-    ))
+        shown(&groups.join("', '"))
+    ))?;
+    Ok(completion)
 }
 
 /// Deletes the internal topics that the options select, after a group's offsets were reset.
@@ -73,20 +78,27 @@ pub(super) async fn delete_after_reset(
     group: &DescribedGroup,
     cluster: &mut Cluster,
     out: &mut Out,
-) -> Outcome {
+) -> Outcome<Completion> {
     let topics = if options.has("delete-all-internal-topics") {
         of(group, out)?
     } else {
         options.values("delete-internal-topic").into_iter().map(str::to_owned).collect()
     };
-    let Some((_, failure)) = delete(&topics, cluster).await?.pop() else { return Ok(()) };
+    let failures = delete(&topics, cluster).await?;
+    let Some((_, failure)) = failures.last() else { return Ok(Completion::Complete) };
     let why = if failure.is_not_found() {
         "because the topics do not exist.".to_owned()
     } else {
-        format!("due to {}", error::with_class(&failure))
+        format!("due to {}", error::with_class(failure))
     };
     let id = &group.group_id;
-    print_error(out, &format!("Deleting internal topics for group '{id}' failed {why}"))
+    print_error(out, &format!("Deleting internal topics for group '{id}' failed {why}"))?;
+    Ok(completion_of(&failures))
+}
+
+/// A topic that does not exist counts as deleted.
+fn completion_of(failures: &[(String, Failure)]) -> Completion {
+    Completion::complete_if(failures.iter().all(|(_, failure)| failure.is_not_found()))
 }
 
 /// Deletes topics, and returns those that could not be deleted.

@@ -9,6 +9,7 @@ use ottla_protocol::messages::streams_group_describe_response::{
 use crate::failure::Outcome;
 use crate::io::output::Out;
 use crate::kafka_tools::group_tool::print_error;
+use crate::kafka_tools::terminal::shown;
 
 /// The values of `TopologyDescriptionStatus` that explain a missing description.
 const NOT_STORED: i8 = 1;
@@ -40,7 +41,7 @@ pub(super) fn print(group: &DescribedGroup, out: &mut Out) -> Outcome<bool> {
 fn format(description: &TopologyDescription) -> String {
     let mut text = "Topologies:\n".to_owned();
     let mut add = |title: String, nodes: Vec<&Node>| {
-        text.push_str(&format!("   Sub-topology: {title}\n"));
+        text.push_str(&format!("   Sub-topology: {}\n", shown(&title)));
         nodes.iter().for_each(|node| text.push_str(&format!("    {}\n", node_text(node, &nodes))));
         text.push('\n');
     };
@@ -60,11 +61,11 @@ fn node_text(node: &Node, all: &[&Node]) -> String {
     };
     let before = all.iter().filter(|other| other.successors.contains(&node.name));
     let before = edges("<--", sorted(before.map(|other| &other.name)));
-    let (name, after) = (&node.name, edges("-->", sorted(&node.successors)));
+    let (name, after) = (shown(&node.name), edges("-->", sorted(&node.successors)));
     match node.node_type {
         SOURCE => format!("Source: {name} (topics: [{}]){after}", sorted(&node.source_topics)),
         SINK => {
-            let topic = node.sink_topic.as_deref().unwrap_or("null");
+            let topic = shown(node.sink_topic.as_deref().unwrap_or("null"));
             format!("Sink: {name} (topic: {topic}){before}")
         }
         _ => format!("Processor: {name} (stores: [{}]){after}{before}", sorted(&node.stores)),
@@ -74,7 +75,7 @@ fn node_text(node: &Node, all: &[&Node]) -> String {
 fn sorted<'a>(names: impl IntoIterator<Item = &'a ByteString>) -> String {
     let mut names: Vec<&str> = names.into_iter().map(|name| &**name).collect();
     names.sort_unstable();
-    names.join(", ")
+    shown(&names.join(", ")).into_owned()
 }
 
 #[cfg(test)]
