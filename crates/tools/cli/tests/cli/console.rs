@@ -349,7 +349,7 @@ fn denials_are_logged_as_such_and_hidden_names_stay_hidden() {
 #[test]
 fn names_stay_text_except_in_the_piped_output_of_kafkas_tools() {
     let node = Node::start("text", &[AUTHORIZER]);
-    let (name, escaped) = ("=1+1\u{1b}[2J\n\u{9b}\"b", r#"=1+1\u{1b}[2J\n\u{9b}"b"#);
+    let (name, escaped) = ("a=1+1\u{1b}[2J\n\u{9b}\"b", r#"a=1+1\u{1b}[2J\n\u{9b}"b"#);
     node.ok(&["group", "reset", name, "--topic", "orders", "--to", "earliest", "--execute"]);
     for words in [
         &["group", "list"][..],

@@ -77,6 +77,20 @@ fn flags_override_variables_which_override_the_default_profile() {
 }
 
 #[test]
+fn a_profile_does_not_become_the_default_while_a_variable_overrides_it() {
+    let home = scratch("profile-overridden");
+    ok(&home, "profile create prod -b 127.0.0.1:1");
+    for setting in ["OTTLA_BROKERS=127.0.0.1:2", "OTTLA_CLIENT_CONFIG=file", "OTTLA_PROFILE=other"]
+    {
+        let done = run(&home, &format!("{setting} profile use prod"));
+        let variable = setting.split_once('=').unwrap().0;
+        assert!(done.code == 1 && done.err.contains(&format!("unset {variable}")), "{}", done.err);
+    }
+    assert!(ok(&home, "profile list -o json").contains("\"default\": false"));
+    ok(&home, "OTTLA_PROFILE=prod OTTLA_BROKERS= profile use prod");
+}
+
+#[test]
 fn a_profile_keeps_its_secrets_private_and_its_paths_absolute() {
     let home = scratch("profile-files").canonicalize().unwrap();
     let client = "\u{feff}bootstrap.servers=127.0.0.1:1\r\nsasl.password=s3\\tcret\r\nssl.ca.location=ca.pem\r\n";

@@ -1,5 +1,10 @@
 //! A command acts only on what the user selected, and its exit code is its verdict.
 
+mod checks;
+mod group_tools;
+mod missing_results;
+mod registries;
+
 use std::process::{Command, Stdio};
 
 use crate::support::{fails, fresh, node, ok, ottla, run};
