@@ -97,6 +97,12 @@ def await_catalog(store: Minio | Directory, topic: Topic, **groups: list[int]) -
     until("the catalog is current", is_current, SECONDS)
 
 
+def run_printed(node: Broker, command: str) -> None:
+    """Runs a command that Ottla has printed, which must select the node by itself."""
+    subprocess.run([os.environ["OTTLA_BIN"], *command.split()[1:]], stdout=subprocess.DEVNULL, check=True, timeout=SECONDS)
+    settle(node.address)
+
+
 def ottla(node: Broker, *words: object) -> None:
     subprocess.run([os.environ["OTTLA_BIN"], *map(str, words), "-b", node.address], stdout=subprocess.DEVNULL, check=True, timeout=SECONDS)
     settle(node.address)

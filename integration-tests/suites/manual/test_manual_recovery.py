@@ -194,7 +194,7 @@ def test_empty_machines_restore_from_a_bucket():
             assert site.records() == RECORDS, "records of the drill"
             report = site.run(take_ownership, on=1)
             assert "restored" in report
-            site.run(verify + re.search(r"`(ottla topic alter .*)`", report)[1], on=1)
+            site.run(verify + re.search(r"`(ottla [^`]*topic alter .*)`", report)[1], on=1)
             assert site.records("--group billing -n 2") == RECORDS[1:], "records of the group"
             page, file = "reference/remote-restore", (" server.properties", " /etc/ottla/server.properties")
             assert "unchanged" in site.run(site.block(page, "Rebuild `__remote_log_metadata`", file=file), on=1)

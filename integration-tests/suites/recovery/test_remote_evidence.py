@@ -10,7 +10,7 @@ import pytest
 from harness.broker import CLUSTER_ID
 from harness.stores.object_store import Directory
 from harness.tiered import remote, rounds, tiering
-from harness.tiered.remote_source import OWN, await_catalog, located, ottla, plain, single, source, write_singly
+from harness.tiered.remote_source import OWN, await_catalog, located, ottla, plain, run_printed, single, source, write_singly
 from harness.tiered.tiered_topic import LATEST, SECONDS, Topic
 from harness.waiting import eventually
 
@@ -144,7 +144,7 @@ def test_absent_first_segments_near_the_retention_limit_are_unknown():
 
 def test_a_restored_node_names_the_later_records_and_delays_only_existing_ones():
     with source("nightly") as (node, store, topic):
-        Topic([node], "brief", {"remote.storage.enable": "false", "retention.ms": 1})
+        write_singly(Topic([node], "brief", {"remote.storage.enable": "false", "retention.ms": 3_600_000}), 1)
         storage(node, "backup", "--to", backup := node.directory / "backup")
         write_singly(topic, 20)
         node.kill()
@@ -153,12 +153,13 @@ def test_a_restored_node_names_the_later_records_and_delays_only_existing_ones()
         assert "--accept-unknown store" in storage(node, *restore, "--set", f"{PREFIX}=mistyped/", code=1)
         report = storage(node, *restore)
         assert "ledger-0: the store has the offsets 45 to 59" in report
-        assert "brief at the start" in report
+        assert f"ottla -b {node.address} topic alter -c retention.ms=3600000 -- brief" in report
         node.start()
         write_singly(topic, 10)
-        remote.restore(node, *re.search(r"`ottla remote restore (.*) --config FILE`", report)[1].split(), state="read-only")
+        options, name = re.search(r"`ottla -b \S+ remote restore (.*) --config FILE -- (\S+)`", report).groups()
+        remote.restore(node, name, *options.split(), state="read-only")
         assert remote.read(remote.moved(topic, [node], "ledger-later")) == plain(0, 60)
-        ottla(node, *re.search(r"`ottla (topic trim-prefix [^`]*)`", report)[1].split())
+        run_printed(node, re.search(r"`(ottla \S+ \S+ topic trim-prefix [^`]*)`", report)[1])
 
         write_singly(later := Topic([node], "new"), 11)
         for one in (topic, later):
@@ -180,7 +181,7 @@ def test_a_read_only_copy_of_a_deleted_topic_names_its_deadline():
         notes = " ".join(remote.restore(node, "ledger", "--topic-id", topic_id, state="read-only")["notes"])
         assert re.search(r"deleted 4 of its segments, and keeps their objects only until 2\d{3}-", notes), notes
         backup = node.directory / "records"
-        ottla(node, *re.search(r"`ottla (topic backup [^`]*) DIRECTORY`", notes)[1].split(), backup)
+        run_printed(node, re.search(r"`(ottla \S+ \S+ topic backup [^`]*)`", notes)[1].replace("DIRECTORY", str(backup)))
         ottla(node, "topic", "delete", "ledger")
         for path in store.root.glob("ledger-*/0/*"):
             path.unlink()  # The end of the deletion delay does this.
@@ -210,4 +211,4 @@ def test_a_recovery_advises_no_takeover_of_another_clusters_topic():
         old.kill()
         shutil.rmtree(old.data)
         report = storage(old, "restore", "--from", backup, "--take-over-remote-storage", "--ignore-running-cluster", CLUSTER_ID)
-        assert re.findall(r"remote restore (\S+) --topic-id", report) == ["later"], report
+        assert re.findall(r"remote restore --topic-id [^`]* -- (\S+)`", report) == ["later"], report

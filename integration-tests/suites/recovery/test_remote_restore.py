@@ -15,7 +15,7 @@ from harness.broker import CLUSTER_ID
 from harness.cluster import random_uuid
 from harness.stores.object_store import Minio
 from harness.tiered import remote, rounds, tiering
-from harness.tiered.remote_source import OWN, await_catalog, commit, committed, located, member, ottla, plain, single, source
+from harness.tiered.remote_source import OWN, await_catalog, commit, committed, located, member, ottla, plain, run_printed, single, source
 from harness.tiered.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, SECONDS, Topic
 from harness.waiting import until
 
@@ -81,8 +81,8 @@ def test_three_nodes_lose_all_disks_twice() -> None:
             resumes(topic, "billing", [5, 6], records)
             assert committed(topic, "ahead") == ends, "lowered offsets"
             assert " retention.ms=-1" in topic.tool("kafka-configs", "--describe", "--topic", topic.name)
-            assert report["confirm_retention"] == "ottla topic alter ledger -c retention.ms=3600000 -c local.retention.ms=-2"
-            ottla(node, *report["confirm_retention"].split()[1:])
+            assert report["confirm_retention"].endswith(" topic alter -c retention.ms=3600000 -c local.retention.ms=-2 -- ledger")
+            run_printed(node, report["confirm_retention"])
             ottla(node, "topic", "alter", "ledger", "-c", "retention.ms=50min")
             topic.committed = [[number for partition, _, number in records if partition == index] for index in topic.partitions]
             topic.move_to(*reversed(topic.state().replicas))

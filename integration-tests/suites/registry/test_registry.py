@@ -68,7 +68,7 @@ def test_a_deleted_topic_blocks_writes_until_its_backup_is_restored():
         assert "it was deleted" in rejection(broker)
         broker.cli("topic", "restore", "--from", broker.directory / "backup")
         assert broker.registry.ok("GET", "/schemas") == before
-        assert broker.registry.register("next", fixed("next"))[1]["id"] == 3
+        assert broker.registry.register("next", fixed("next"))[1]["id"] == 1_000_003
 
 
 def test_excessive_schemas_get_a_result_on_a_node_with_512_mib():

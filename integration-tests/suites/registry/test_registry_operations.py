@@ -103,11 +103,11 @@ def test_a_restored_topic_accepts_changes_until_another_registry_writes_to_it():
         with RegistryBroker() as broker:
             assert broker.registry.ok("GET", "/subjects") == []
             broker.cli("topic", "restore", "--from", old.directory / "backup")
-            assert broker.registry.register("first", fixed("first"))[1].get("id") == 42
+            assert broker.registry.register("first", fixed("first"))[1].get("id") == 1_000_042
             broker.stop()
             broker.start()
             join_election(broker, "team-b")
-            assert broker.registry.register("second", fixed("second"))[1].get("id") == 43
+            assert broker.registry.register("second", fixed("second"))[1].get("id") == 1_000_043
             broker.cli("topic", "produce", "_schemas", "-i", "json", stdin=schema_record("rival", 44, fixed("rival")))
             until("a health issue", lambda: "in group team-b" in broker.admin_page("/readyz"))
             assert "rival.groups" in broker.registry.register("third", fixed("third"))[1]["message"]

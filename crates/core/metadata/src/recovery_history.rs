@@ -1,7 +1,7 @@
 //! The record that offline recoveries (`ottla storage recover` and `standalone`) leave in the metadata.
 //!
 //! It is a cluster-wide dynamic config, so Kafka nodes and earlier releases preserve it. The value has
-//! space-separated entries of the forms `keep:TOPIC_ID` and
+//! space-separated entries of the forms `keep:TOPIC_ID`, `schema-id:ID` and
 //! `plan:ID:LEADER_EPOCH:PRODUCER_ID:START_OFFSET:SOURCE_EPOCH:SOURCE_END:CONTINUES`.
 //! Unknown entries are ignored.
 
@@ -14,6 +14,7 @@ use crate::record::VersionedRecord;
 pub(crate) const KEY: &str = "ottla.recovery.history";
 /// Together with [`RecoveryHistory::KEPT_TOPICS_MAX`], keeps the value below 32 KiB.
 const RECOVERIES_MAX: usize = 32;
+const SCHEMA_ID: &str = "schema-id:";
 
 /// The offline recoveries that produced an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -22,6 +23,8 @@ pub struct RecoveryHistory {
     pub recoveries: Vec<PastRecovery>,
     /// The topics that had logs but no metadata. Brokers of earlier releases need it to keep their remote segments.
     pub kept_topics: Vec<Uuid>,
+    /// The highest schema id that a restore has skipped, because it may have been assigned after the backup.
+    pub skipped_schema_id: Option<i32>,
 }
 
 /// One offline recovery.
@@ -63,7 +66,15 @@ impl RecoveryHistory {
         Self {
             recoveries: entries("plan:").filter_map(PastRecovery::parse).collect(),
             kept_topics: entries("keep:").filter_map(|id| id.parse().ok()).collect(),
+            skipped_schema_id: entries(SCHEMA_ID).find_map(|id| id.parse().ok()),
         }
+    }
+
+    /// Reads only [`Self::skipped_schema_id`], for callers that run at each request.
+    #[must_use]
+    pub fn read_skipped_schema_id(image: &Image) -> Option<i32> {
+        let text = image.config_value(&ConfigResource::default_broker(), KEY)?;
+        text.rsplit(' ').find_map(|entry| entry.strip_prefix(SCHEMA_ID))?.parse().ok()
     }
 
     /// The id of the latest recovery.
@@ -80,7 +91,8 @@ impl RecoveryHistory {
 format!("plan:{id:016x}:{leader_epoch}:{first_producer_id}:{start}:{epoch}:{end}:{continues}")
         });
         let kept = self.kept_topics.iter().rev().take(Self::KEPT_TOPICS_MAX).rev();
-        let entries: Vec<_> = plans.chain(kept.map(|id| format!("keep:{id}"))).collect();
+        let mut entries: Vec<_> = plans.chain(kept.map(|id| format!("keep:{id}"))).collect();
+        entries.extend(self.skipped_schema_id.map(|id| format!("{SCHEMA_ID}{id}")));
         ConfigResource::default_broker().config_record(KEY, Some(&entries.join(" ")))
     }
 }

@@ -12,6 +12,7 @@ mod publish;
 mod replica_changes;
 mod replica_publisher;
 pub(crate) mod startup;
+mod suspended_topics;
 mod tiered;
 mod timers;
 mod topic_limits;
@@ -235,6 +236,7 @@ impl Broker {
         self.logs.moves.start_workers();
         self.publisher.report_stale_metadata(&self.observability.health);
         self.publisher.mirrors.report(&self.partitions, &self.observability.health, now);
+        self.publisher.suspended.report(&self.cache, &self.observability.health, now);
         self.tiered.report_problems(&self.observability.health, now);
         self.coordinators.check_health(now);
         self.shares.check_dead_letter_topics(now);

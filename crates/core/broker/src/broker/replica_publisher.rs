@@ -13,6 +13,7 @@ use ottla_runtime::{MetadataCache, Runtime};
 
 use crate::broker::deferred_changes::DeferredChanges;
 use crate::broker::mirror_health::MirrorHealth;
+use crate::broker::suspended_topics::SuspendedTopics;
 use crate::coordinator::Coordinators;
 use crate::lifecycle::NodeLifecycle;
 use crate::log::LogManager;
@@ -34,6 +35,7 @@ pub(super) struct ReplicaPublisher {
     pub(super) lifecycle: Arc<NodeLifecycle>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) mirrors: MirrorHealth,
+    pub(super) suspended: SuspendedTopics,
     pub(super) deferred: DeferredChanges,
 }
 
@@ -49,6 +51,7 @@ impl ReplicaPublisher {
         self.logs.moves.resume();
         self.announce(&image, &image.topics().map(|topic| topic.id).collect());
         self.mirrors.update(&image, image.topics().map(|topic| &topic.name));
+        self.suspended.update(&image, image.topics().map(|topic| &topic.name));
         *applied = image;
     }
 
@@ -79,6 +82,7 @@ impl ReplicaPublisher {
             // A topic may no longer be tiered. Its skipped replicas are unchanged, so the delta omits them.
             self.logs.schedule_retry();
             self.mirrors.update(image, delta.topic_configs.iter());
+            self.suspended.update(image, delta.topic_configs.iter());
         }
         if delta.broker_configs || !delta.topic_configs.is_empty() {
             self.resign_leaderships(before, image, delta);

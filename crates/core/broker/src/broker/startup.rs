@@ -224,6 +224,7 @@ impl Broker {
         let publisher = ReplicaPublisher {
             applied: Mutex::new(cache.image()),
             mirrors: Default::default(),
+            suspended: Default::default(),
             deferred: DeferredChanges::new(runtime.clone()),
             runtime: runtime.clone(),
             cache: cache.clone(),

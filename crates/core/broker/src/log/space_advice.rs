@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_metadata::SuspendedRetention;
 use ottla_protocol::ids::Now;
 use ottla_replication::partition::Partition;
 
@@ -26,6 +27,8 @@ struct Usage {
     setting: Option<&'static str>,
     /// The reason why `setting` is not `retention.ms`.
     remark: &'static str,
+    /// The retention that a restore has suspended.
+    restored: Option<SuspendedRetention>,
 }
 
 /// Returns the advice for a directory with these `replicas`. Takes their locks.
@@ -47,6 +50,7 @@ pub(super) fn advise(replicas: &[Arc<Partition>], retention: &Retention, now: No
         ),
     };
     topics.sort_by_key(|(_, usage)| Reverse(usage.bytes));
+    let resumption = resumption(&topics).unwrap_or_default();
     topics.truncate(TOPICS_NAMED_MAX);
     let largest: Vec<_> = topics
         .iter()
@@ -64,11 +68,26 @@ pub(super) fn advise(replicas: &[Arc<Partition>], retention: &Retention, now: No
     let mut large = topics.iter().filter(|(_, usage)| usage.bytes >= total / 4);
     let lowering = large.find_map(|(name, usage)| usage.lowering(name, replicas, now));
     format!(
-        "The largest topics there are {}. {outlook}. {}You can delete records with `ottla topic trim-prefix`, \
+        "{resumption}The largest topics there are {}. {outlook}. {}You can delete records with `ottla topic trim-prefix`, \
          delete topics, or add disk space. `ottla top` names the producers to stop or throttle",
         largest.join(", "),
         lowering.unwrap_or_default()
     )
+}
+
+/// Names the first of `topics` whose retention a restore has suspended. They may hold records that nobody needs.
+fn resumption(topics: &[(&str, Usage)]) -> Option<String> {
+    let restored = topics.iter().filter_map(|(name, usage)| {
+        let change = usage.restored?;
+        Some(format!("{name} ({}; {change})", show(usage.bytes)))
+    });
+    let named: Vec<_> = restored.take(TOPICS_NAMED_MAX).collect();
+    (!named.is_empty()).then(|| {
+        format!(
+            "First resume the retention that a restore has suspended, if the expired records may be deleted: {}. ",
+            named.join(", ")
+        )
+    })
 }
 
 impl Usage {
@@ -111,6 +130,8 @@ impl Usage {
         let settings = Arc::clone(&replica.topic_settings());
         let is_suspended = retention.is_suspended(replica);
         self.setting = None;
+        self.restored = SuspendedRetention::decode(settings.retention_ms)
+            .filter(|_| settings.cleanup_policy.delete);
         if is_suspended {
             self.remark = ", retention suspended";
         } else if replica.name.topic.starts_with("__") {

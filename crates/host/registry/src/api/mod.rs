@@ -59,6 +59,8 @@ pub(crate) struct Options<'a> {
     pub(crate) register_operation: Operation,
     /// Without this, a request that needs a parser fails with [`Code::Busy`](crate::error::Code::Busy).
     pub(crate) may_parse: bool,
+    /// No context assigns an id up to this one, which a node restore has skipped.
+    pub(crate) skipped_id: i32,
 }
 
 #[derive(Debug, Default)]

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::{Call, Options, Request, resolve};
 use crate::error::{Error, Result, error};
 use crate::model::Slot;
-use crate::record::{Key, to_json};
+use crate::record::{Key, Record, to_json};
 use crate::state::{Logged, State};
 
 /// The registry's core without a topic, ACLs or a memory limit.
@@ -32,6 +32,16 @@ impl OfflineRegistry {
     /// The estimated memory.
     pub fn bytes(&self) -> usize {
         self.state.bytes()
+    }
+
+    /// The highest id that any context has used.
+    pub fn highest_id(&self) -> i32 {
+        self.state.highest_ids().map(|(_, id)| id).max().unwrap_or(0)
+    }
+
+    /// The keys and values of the records that keep every known context from assigning the ids up to `id`.
+    pub fn reservations(&self, id: i32) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+        self.state.reservations(id).map(|Record { key, value }| (key, value)).collect()
     }
 
     /// The subjects and contexts that have a config or a mode.
@@ -93,6 +103,7 @@ impl OfflineRegistry {
                 is_legacy: false,
                 register_operation: Operation::Write,
                 may_parse: true,
+                skipped_id: 0,
             },
         }
     }

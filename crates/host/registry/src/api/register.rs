@@ -107,8 +107,8 @@ fn evolved(call: &Call<'_>, draft: Draft, schema: &Schema, live: Vec<&Version>) 
         .state
         .with_guid(version.guid)
         .find(|other| other.slot.context() == context && other.content == version.content);
-    let Some(id) = same.map(|same| same.id).or(call.state.highest_id(context).checked_add(1))
-    else {
+    let highest = call.state.highest_id(context).max(call.options.skipped_id);
+    let Some(id) = same.map(|same| same.id).or(highest.checked_add(1)) else {
         fail!(Store, "the context '{context}' has used all schema ids; use another context")
     };
     Ok(Version { id, ..version })

@@ -17,6 +17,7 @@ const DEFAULTS: Options<'_> = Options {
     is_legacy: false,
     register_operation: Operation::Write,
     may_parse: true,
+    skipped_id: 0,
 };
 
 /// A registry whose topic is a vector.

@@ -292,6 +292,7 @@ impl Registry {
                     Operation::Alter
                 },
                 may_parse,
+                skipped_id: self.topic.skipped_id(),
             },
         };
         call.handle()

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_broker::{Broker, TrafficClass};
 use ottla_config::{SCHEMA_TOPICS_IN_USE, keys};
-use ottla_metadata::{ConfigResource, ControllerResponse, mirror};
+use ottla_metadata::{ConfigResource, ControllerResponse, RecoveryHistory, mirror};
 use ottla_protocol::append_condition::{AppendCondition, CONDITIONAL_ACKS};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -81,6 +81,11 @@ impl Topic {
 
     pub(super) fn is_mirror(&self) -> bool {
         mirror::state(&self.broker.image(), &self.name).is_some()
+    }
+
+    /// The highest id that a node restore has skipped; 0 if there was none.
+    pub(super) fn skipped_id(&self) -> i32 {
+        RecoveryHistory::read_skipped_schema_id(&self.broker.image()).unwrap_or(0)
     }
 
     /// Fails if retention may delete schemas. A broker's default does not count, since it can differ between brokers.

@@ -159,6 +159,19 @@ impl State {
         self.contexts.get(context).map_or(0, |context| context.highest_id)
     }
 
+    /// The highest id of the default context, and of each other one that has ever been used.
+    pub(crate) fn highest_ids(&self) -> impl Iterator<Item = (&str, i32)> {
+        let others =
+            self.contexts.keys().map(String::as_str).filter(|name| *name != DEFAULT_CONTEXT);
+        [DEFAULT_CONTEXT].into_iter().chain(others).map(|name| (name, self.highest_id(name)))
+    }
+
+    /// The records that raise the highest id of each context to `id`.
+    pub(crate) fn reservations(&self, id: i32) -> impl Iterator<Item = Record> {
+        let lower = self.highest_ids().filter(move |(_, highest)| *highest < id);
+        lower.map(move |(context, _)| Record::highest_id(context, id))
+    }
+
     pub(crate) fn setting(&self, key: &Key) -> Option<&Object> {
         self.settings.get(key).map(|setting| &setting.0)
     }

@@ -22,6 +22,7 @@ mod lag;
 mod profiles;
 mod reassign;
 mod records;
+mod restored;
 mod settings;
 mod several_targets;
 mod startup;

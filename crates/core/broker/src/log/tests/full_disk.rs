@@ -18,6 +18,11 @@ fn the_check_of_a_full_disk_frees_only_what_the_settings_release() {
             true,
             "orders (1 KiB, retention suspended). The current settings can free nothing",
         ),
+        (
+            "9000000000001000",
+            false,
+            "may be deleted: orders (1 KiB; set retention.ms=1000). The largest topics there",
+        ),
     ] {
         let disk = formatted_disk();
         let fixture = Fixture::start(&disk, &[("log.retention.ms", retention_ms)]);

@@ -119,6 +119,8 @@ causes! {
     HangingTransaction = "hanging-transaction", Warning, UNTIL_RESOLVED;
     /// A setting asks for protection, but has no effect.
     UnsafeSetting = "unsafe-setting", Warning, UNTIL_RESOLVED;
+    /// A restore has suspended a topic's retention by time, so the topic grows until the operator resumes it.
+    RetentionSuspended = "retention-suspended", Warning, UNTIL_RESOLVED;
 }
 
 impl NodeCause {

@@ -86,6 +86,7 @@ impl StoppedNode {
             removed,
             nonce,
             kept_until_ms: None,
+            restored: None,
         };
         let report = Report::new(&node, image, stored.voters.as_ref())?;
         Ok(Self { disk, dirs, metadata_log, report })

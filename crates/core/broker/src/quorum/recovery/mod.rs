@@ -23,7 +23,7 @@ use ottla_storage::dirs::DirsError;
 pub(crate) use partitions::PartitionPlan;
 pub use partitions::Risk;
 pub use plan::Plan;
-pub use report::Report;
+pub use report::{Report, Restored};
 
 use super::QuorumError;
 

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_metadata::{
-    ConfigResource, Image, PartitionImage, PastRecovery, RecoveryHistory, TopicImage,
+    ConfigResource, Image, PartitionImage, PastRecovery, RecoveryHistory, SuspendedRetention,
+    TopicImage,
 };
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
 use ottla_protocol::messages::ProducerIdsRecord;
@@ -89,6 +90,7 @@ impl Plan {
                     .record,
             )?;
         }
+        suspend_retention(&mut image, &reports)?;
         // A node that has missed this plan may not join.
         let continues = false;
         let recovery = history_entry(id, &counters, source, continues);
@@ -123,6 +125,12 @@ impl Plan {
     #[must_use]
     pub fn kept_until_ms(&self) -> Option<i64> {
         self.image.config_value(&ConfigResource::default_broker(), KEPT_UNTIL)?.parse().ok()
+    }
+
+    /// The metadata with which the cluster continues.
+    #[must_use]
+    pub const fn image(&self) -> &Image {
+        &self.image
     }
 
     /// The participating controllers.
@@ -190,6 +198,22 @@ fn advance<'a>(
     Ok(image)
 }
 
+/// Suspends the retention by time of the topics whose restored records would soon expire on any node.
+fn suspend_retention(image: &mut Image, reports: &[Report]) -> Result<(), QuorumError> {
+    for topic in reports.iter().filter_map(Report::restored).flat_map(|it| &it.expiring_topics) {
+        let resource = ConfigResource::topic(topic);
+        let overrides = image.config(&resource).cloned().unwrap_or_default();
+        if image.topic(topic).is_some()
+            && let Some(suspended) = SuspendedRetention::of_overrides(&overrides)
+        {
+            for (key, value) in suspended.settings(&overrides) {
+                replay(image, resource.config_record(&key, Some(&value)).record)?;
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Returns the epoch and end offset of a node's metadata. A plan under which no node has run adds nothing to
 /// the log that it chose, whatever its own epoch.
 fn content_position(report: &Report) -> (LeaderEpoch, Offset) {
@@ -225,6 +249,8 @@ fn add_to_history(
     let mut unknown: BTreeSet<_> = logs.filter_map(|log| log.topic_id.map(Uuid)).collect();
     unknown.retain(|id| image.topic_by_id(*id).is_none() && !history.kept_topics.contains(id));
     history.kept_topics.extend(unknown);
+    let skipped = reports.iter().filter_map(|report| report.restored()?.skipped_schema_id);
+    history.skipped_schema_id = history.skipped_schema_id.max(skipped.max());
     replay(image, history.to_record().record)
 }
 

@@ -45,6 +45,18 @@ pub(super) struct NodeState {
     /// The end of the deletion delay that the operator has requested.
     #[serde(default)]
     pub(super) kept_until_ms: Option<i64>,
+    /// `None` unless the node's files come from a backup or a snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) restored: Option<Restored>,
+}
+
+/// What a recovery must protect on a node whose files come from a backup or a snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restored {
+    /// The topics whose retention by time must be suspended.
+    pub expiring_topics: BTreeSet<String>,
+    /// The id up to which the schema registry must assign none; `None` without a registry.
+    pub skipped_schema_id: Option<i32>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -88,8 +100,25 @@ impl Report {
     /// # Errors
     /// The report cannot be encoded.
     pub fn with_deletion_delay(&self, end: Timestamp) -> Result<Self, RecoveryError> {
-        let node = NodeState { kept_until_ms: Some(end.0), ..self.node.clone() };
-        let json = serde_json::to_vec(&node).map_err(QuorumError::encode)?;
+        self.with_node(&NodeState { kept_until_ms: Some(end.0), ..self.node.clone() })
+    }
+
+    /// Returns a report whose plan protects what was restored.
+    ///
+    /// # Errors
+    /// The report cannot be encoded.
+    pub fn with_restored(&self, restored: Restored) -> Result<Self, RecoveryError> {
+        self.with_node(&NodeState { restored: Some(restored), ..self.node.clone() })
+    }
+
+    /// What [`Self::with_restored`] has added.
+    #[must_use]
+    pub const fn restored(&self) -> Option<&Restored> {
+        self.node.restored.as_ref()
+    }
+
+    fn with_node(&self, node: &NodeState) -> Result<Self, RecoveryError> {
+        let json = serde_json::to_vec(node).map_err(QuorumError::encode)?;
         Self::decode(Self::with_checksum(&[&json[..], b"\n", self.metadata()].concat()))
     }
 
@@ -139,11 +168,12 @@ impl Report {
         &self.image
     }
 
-    /// Whether both reports describe the same state, whatever their nonces and deletion delays.
+    /// Whether both reports describe the same state, whatever their nonces and requested protections.
     pub(super) fn has_state_of(&self, other: &Self) -> bool {
         let NodeState { nonce, kept_until_ms, .. } = other.node;
+        let restored = other.node.restored.clone();
         self.metadata() == other.metadata()
-            && other.node == NodeState { nonce, kept_until_ms, ..self.node.clone() }
+            && other.node == NodeState { nonce, kept_until_ms, restored, ..self.node.clone() }
     }
 
     /// Whether the node has a metadata log with records.

@@ -54,7 +54,10 @@ pub(crate) fn run(args: &RemoteArgs) -> Outcome {
             block_on(list::run(store, &mut out))?.and(out.flush())
         }
         Command::Restore(own) => {
-            with_cluster(&args.common, async |cluster, out| restore::run(own, cluster, out).await)
+            let selection = args.common.servers.select()?;
+            with_cluster(&args.common, async |cluster, out| {
+                restore::run(own, &selection, cluster, out).await
+            })
         }
         Command::Verify(own) => {
             with_cluster(&args.common, async |cluster, out| verify::run(own, cluster, out).await)

@@ -3,8 +3,8 @@
 mod args;
 mod backup;
 mod capture;
-mod expiry;
 mod newer;
+mod protection;
 mod recover;
 mod replicas;
 mod restore;

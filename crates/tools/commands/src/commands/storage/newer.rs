@@ -12,6 +12,7 @@ use ottla_tiered::restore::{Examined, StoredSegment, StoredTopic, TopicRecord, T
 use crate::client::text::shell_word;
 use crate::failure::Outcome;
 use crate::io::output::show_bytes;
+use crate::shared::servers::Selection;
 use crate::shared::store::PARTITIONS_MAX;
 use crate::shared::store::bucket::Bucket;
 use crate::shared::store::scan::Scan;
@@ -30,6 +31,7 @@ pub(super) async fn describe(
     let store_id = own_store_id(bucket, image, &topics);
     let mut lines = Vec::new();
     let mut bytes = 0;
+    let selection = super::protection::selection(Some(config));
     let is_absent = |id| bucket.catalog.topic(id, &bucket.inventory).is_none();
     for topic in image.topics().filter(|it| is_tiered(image, &it.name) && is_absent(it.id)) {
         lines.push(describe_deletion(&topic.name));
@@ -43,13 +45,24 @@ pub(super) async fn describe(
         if is_own(topic.id) {
             bytes += stored.segments().map(StoredSegment::bytes).sum::<u64>();
             lines.extend(
-                later_records(&Scan::new(bucket, topic.id, false), topic, stored, &ends).await?,
+                later_records(
+                    &Scan::new(bucket, topic.id, false),
+                    topic,
+                    stored,
+                    &ends,
+                    &selection,
+                )
+                .await?,
             );
         } else if topic.status != TopicStatus::Deleted && is_unclaimed(topic, store_id) {
+            let words = format!(
+                "remote restore --topic-id {} --take-ownership --config FILE -- {name}",
+                topic.id
+            );
             lines.push(format!(
                 "The store has segments of topic {name}, which the restored metadata lacks. After the start, \
-                 attach them with `ottla remote restore {name} --topic-id {} --take-ownership --config FILE`.",
-                topic.id
+                 attach them with `{}`.",
+                selection.command(&words)
             ));
         }
     }
@@ -112,6 +125,7 @@ async fn later_records(
     record: &TopicRecord<'_>,
     topic: &StoredTopic,
     ends: &BTreeMap<(&str, i32), i64>,
+    selection: &Selection,
 ) -> Outcome<Vec<String>> {
     let mut lines = Vec::new();
     let mut histories = Vec::new();
@@ -143,7 +157,7 @@ async fn later_records(
         }
     }
     if !histories.is_empty() {
-        lines.push(describe_keeping(&topic.name, &histories, &trims));
+        lines.push(describe_keeping(&topic.name, &histories, &trims, selection));
     }
     Ok(lines)
 }
@@ -153,20 +167,23 @@ fn describe_keeping(
     topic: &str,
     histories: &[String],
     trims: &BTreeMap<String, Vec<String>>,
+    selection: &Selection,
 ) -> String {
     let name = shell_word(topic);
     let copy = format!("{topic:.240}-later");
     let copy = shell_word(&copy);
+    let words =
+        format!("remote restore --as={copy} {} --config FILE -- {name}", histories.join(" "));
     let mut text = format!(
-        "New records of topic {name} reuse those offsets. To keep the stored ones, run `ottla remote restore {name} \
-         --as {copy} {} --config FILE` after the start.",
-        histories.join(" ")
+        "New records of topic {name} reuse those offsets. To keep the stored ones, run `{}` after the start.",
+        selection.command(&words)
     );
     let trim = |(offset, partitions): (&String, &Vec<String>)| {
-        format!(
-            "`ottla topic trim-prefix {copy} --offset {offset} -p {} --execute`",
+        let words = format!(
+            "topic trim-prefix --offset {offset} -p {} --execute -- {copy}",
             partitions.join(",")
-        )
+        );
+        format!("`{}`", selection.command(&words))
     };
     if !trims.is_empty() {
         text += &format!(

@@ -11,6 +11,7 @@ use ottla_server::recovery::{Plan, Report, Risk};
 use ottla_server::{Options, stopped_node};
 use serde_json::{Value, json};
 
+use super::protection::{self, Protection};
 use super::tiered;
 use crate::failure::{Failure, Outcome, failed};
 use crate::io::output::Out;
@@ -19,6 +20,9 @@ use crate::shared::store::watch;
 pub(crate) const EXAMPLES: &str = "\
 Stop all nodes first, and include every controller and broker that survives. Nothing is deleted, and
 an interrupted run can be repeated. See \"Recover a cluster\" in docs/DISASTER-RECOVERY.md.
+
+After `ottla storage restore`, or with --restored, the plan also suspends the retention by time of the
+topics whose records have expired or would within a day, and the schema registry skips a million IDs.
 
 Examples:
   ottla storage recover --config server.properties --collect reports
@@ -47,6 +51,9 @@ pub(crate) struct RecoverArgs {
     /// How long to protect the existing remote segments from retention and topic deletion
     #[arg(long, value_name = "DURATION", default_value = "3d", conflicts_with = "from", value_parser = crate::shared::units::deletion_delay)]
     deletion_delay: Duration,
+    /// The node's files come from a snapshot or a copy; protect its records and schema IDs as a restore does
+    #[arg(long, conflicts_with = "from")]
+    restored: bool,
     /// Apply the plan instead of only showing it
     #[arg(long)]
     execute: bool,
@@ -56,7 +63,11 @@ pub(super) fn recover(args: &RecoverArgs, out: &mut Out) -> Outcome {
     let configs = args.config.iter().map(|path| load(path)).collect::<Outcome<Vec<_>>>()?;
     let nodes = configs.iter().map(stopped_node).collect::<Result<Vec<_>, _>>().map_err(failed)?;
     let end = watch::delay_end(args.deletion_delay);
-    let own = nodes.iter().map(|node| node.report().with_deletion_delay(end).map_err(failed));
+    let own = nodes.iter().zip(&configs).map(|(node, config)| {
+        let report = node.report().with_deletion_delay(end).map_err(failed)?;
+        let is_restored = args.restored || protection::is_marked(config, &report)?;
+        if is_restored { protection::request(config, &report) } else { Ok(report) }
+    });
     if let Some(dir) = &args.collect {
         let paths = own.map(|report| write_report(dir, &report?));
         let paths = paths.collect::<Outcome<Vec<_>>>()?;
@@ -93,12 +104,14 @@ pub(super) fn recover(args: &RecoverArgs, out: &mut Out) -> Outcome {
     let broker = configs.iter().find(|config| config.is_broker());
     let notes = broker.map(|config| tiered::describe_store(config, &plan)).unwrap_or_default();
     lines.extend(notes.iter().cloned());
+    let protection = Protection::of(&plan, broker);
+    lines.extend(protection.describe());
     lines.push(if args.execute {
         format!("Start the nodes once all of them have applied plan {:016x}.\n", plan.id)
     } else {
         "Nothing was changed: add --execute to apply this plan.\n".to_owned()
     });
-    out.report(&to_json(&plan, &notes, args.execute), || lines.join("\n"))
+    out.report(&to_json(&plan, &notes, &protection, args.execute), || lines.join("\n"))
 }
 
 /// Requires the operator to name the absent nodes. Nodes that each recover alone would form several clusters.
@@ -190,7 +203,7 @@ fn describe(plan: &Plan) -> Vec<String> {
     lines
 }
 
-fn to_json(plan: &Plan, notes: &[String], executed: bool) -> Value {
+fn to_json(plan: &Plan, notes: &[String], protection: &Protection, executed: bool) -> Value {
     let nodes = plan.reports.iter().map(|report| {
         let at = report.position();
         json!({"node": report.node_id().0, "epoch": at.epoch.0, "log_end": at.end.0})
@@ -219,6 +232,8 @@ fn to_json(plan: &Plan, notes: &[String], executed: bool) -> Value {
         "risks": risks.collect::<Value>(),
         "kept_until_ms": plan.kept_until_ms(),
         "notes": notes,
+        "suspended_retention": protection.suspensions,
+        "skipped_schema_id": protection.skipped_schema_id,
         "executed": executed,
     })
 }

@@ -15,7 +15,8 @@ use ottla_storage::dirs::{META_PROPERTIES, METADATA_LOG, MetaProperties};
 use serde_json::json;
 
 use super::backup::{MANIFEST, Manifest};
-use super::{expiry, segments, tiered};
+use super::protection::{self, Protection};
+use super::{segments, tiered};
 use crate::failure::{Failure, Outcome, failed, file_error, print_error};
 use crate::io::output::{Out, show_bytes};
 use crate::io::progress::Progress;
@@ -32,6 +33,11 @@ pub(crate) const EXAMPLES: &str = "\
 The command verifies the whole backup before it writes anything. The log directories must be empty
 or absent. Existing data is never overwritten. A single node continues with new leader epochs and
 producer IDs. In a multi-node cluster, run `ottla storage recover` after the restore to get them.
+
+If a topic's records have expired, or would within a day, its retention by time is suspended until
+you run the command that the output shows; retention.bytes still applies. Pass the node's
+configuration, which has the default retention. A restored schema registry skips a million IDs. In a
+multi-node cluster, `ottla storage recover` does both.
 
 Examples:
   ottla storage restore --from /backup/monday
@@ -86,6 +92,7 @@ struct Recovered {
     kept_until_ms: Option<i64>,
     /// The limits of the restore.
     notes: Vec<String>,
+    protection: Protection,
 }
 
 /// A log directory and what to restore to it.
@@ -133,12 +140,13 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
     // The files of a corrupt backup are copied as they are, so they cannot match the manifest.
     let expected = if defects.is_empty() { Some(&manifest) } else { None };
     write(&disk, &listing, &targets, expected)?;
-    let Recovered { next_step, kept_until_ms, notes } =
+    let Recovered { next_step, kept_until_ms, notes, protection } =
         recover(&disk, &config, &manifest, args.deletion_delay, !skipped.is_empty())?;
     let names: Vec<_> = dirs.iter().map(|dir| dir.display().to_string()).collect();
     let summary = json!({
         "node": node, "made": made, "directories": names, "skipped": skipped,
         "kept_until_ms": kept_until_ms, "notes": notes,
+        "suspended_retention": protection.suspensions, "skipped_schema_id": protection.skipped_schema_id,
     });
     out.report(&summary, || {
         let format = if targets.iter().all(|it| it.files.contains_key(META_PROPERTIES)) {
@@ -150,7 +158,7 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
         let names = names.join(", ");
         let first = format!("Restored node {node} as of {made} to {names}. {format}{next}{note}");
         let lines = [first].into_iter().chain(notes).chain(tiered::describe_delay(kept_until_ms));
-        lines.map(|line| line + "\n").collect::<String>()
+        lines.chain(protection.describe()).map(|line| line + "\n").collect::<String>()
     })
 }
 
@@ -172,7 +180,8 @@ fn report_verified(manifest: &Manifest, skipped: &[String], out: &mut Out) -> Ou
     })
 }
 
-/// Advances the epochs and producer ids, and lets the node start. An incomplete backup is restored even if that fails.
+/// Advances the epochs and producer ids, protects the restored data, and lets the node start. An incomplete backup is
+/// restored even if that fails.
 fn recover(
     disk: &RealDisk,
     config: &BrokerConfig,
@@ -194,8 +203,9 @@ fn recover(
         )
     };
     let stopped = restored_node(config, node);
-    let image = stopped.as_ref().ok().map(|it| it.report().image());
-    recovered.notes.extend(image.and_then(|it| expiry::describe(config, it, manifest)));
+    if let Ok(stopped) = &stopped {
+        protection::mark(disk, config, stopped.report())?;
+    }
     match stopped {
         Err(error) if is_incomplete => {
             warn(&[describe(&error)]);
@@ -208,7 +218,7 @@ fn recover(
                 "node {node} belongs to a multi-node cluster. Unless the other nodes \
                  have their current data, run \
                  `ottla storage recover` on all nodes before you start any: only that advances the \
-                 epochs and delays remote deletions"
+                 epochs, delays remote deletions, suspends retention and skips schema IDs"
             )]);
             recovered.next_step = Some(
                 "Unless the other nodes have their current data, run `ottla storage recover` before you start any.",
@@ -216,11 +226,14 @@ fn recover(
         }
         // A single node is the whole cluster, so it recovers alone.
         Ok(stopped) => {
-            let report = stopped.report().with_deletion_delay(watch::delay_end(deletion_delay));
+            let report = protection::request(config, stopped.report());
+            let report = report.map_err(|failure| Failure::Failed(describe(&failure)))?;
+            let report = report.with_deletion_delay(watch::delay_end(deletion_delay));
             let plan = report.and_then(|report| Plan::single_node(&report));
             let applied = plan.and_then(|plan| stopped.apply(&plan).map(|_| plan));
             let plan = applied.map_err(|error| Failure::Failed(describe(&error)))?;
             recovered.notes.extend(tiered::describe_store(config, &plan));
+            recovered.protection = Protection::of(&plan, Some(config));
             return Ok(Recovered { kept_until_ms: plan.kept_until_ms(), ..recovered });
         }
     }
@@ -314,8 +327,10 @@ fn write(
         for target in targets {
             target.copy(&listing.root, expected, &mut progress)?;
             if target.entries().contains(METADATA_LOG) {
-                let marker = target.dir.join(METADATA_LOG).join(INCOMPLETE_MARKER);
-                fs::write(&marker, "").map_err(|error| file_error(&marker, &error))?;
+                for name in [INCOMPLETE_MARKER, protection::MARKER] {
+                    let marker = target.dir.join(METADATA_LOG).join(name);
+                    fs::write(&marker, "").map_err(|error| file_error(&marker, &error))?;
+                }
             }
             sync(disk, target.dir)?;
         }

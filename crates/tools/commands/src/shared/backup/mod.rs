@@ -2,3 +2,5 @@
 
 pub(crate) mod files;
 pub(crate) mod manifest;
+pub(crate) mod retention;
+pub(crate) mod schema_ids;

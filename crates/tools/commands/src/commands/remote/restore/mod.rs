@@ -42,6 +42,7 @@ use crate::failure::{Outcome, print_error};
 use crate::io::output::Out;
 use crate::runtime::until_signal;
 use crate::shared::problems::require_none;
+use crate::shared::servers::Selection;
 use crate::shared::store::bucket::{Bucket, StoreArgs};
 use crate::shared::store::unknown::Accepted;
 
@@ -123,6 +124,7 @@ pub(super) struct Args {
 /// The state that the restores of all topics share.
 struct Restore<'a> {
     args: &'a Args,
+    selection: &'a Selection,
     bucket: &'a Bucket,
     brokers: Brokers,
     metadata: MetadataTopic,
@@ -135,7 +137,12 @@ struct Restore<'a> {
     is_owner_silent: bool,
 }
 
-pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+pub(super) async fn run(
+    args: &Args,
+    selection: &Selection,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome {
     select::check_usage(args)?;
     let bucket = &Bucket::open(&args.store).await?;
     if !args.allow_incomplete {
@@ -159,11 +166,12 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let contested = ids.filter(|id| bucket.is_contested(brokers.store_id, *id)).collect();
     let metadata = MetadataTopic::read(cluster, bucket).await?;
     // With a limited retention, the metadata topic is expected to lose its first records.
-    if bucket.config.metadata_topic.retention_ms.is_none_or(|ms| ms <= 0) {
+    if bucket.config.metadata_topic.retention_ms.is_none_or(|ms| ms < 0) {
         metadata.check_complete()?;
     }
     let mut restore = Restore {
         args,
+        selection,
         bucket,
         brokers,
         metadata,

@@ -2,7 +2,7 @@
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ottla_config::RestoreState;
-use ottla_metadata::{RemoteTombstone, RestoredTopic};
+use ottla_metadata::{RemoteTombstone, RestoredTopic, SuspendedRetention};
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_tiered::layout::SegmentFlags;
@@ -102,8 +102,11 @@ impl<'a> Plan<'a> {
             }
         }
         if restore.args.take_ownership {
-            report.confirm_retention =
-                settings::confirmation(&self.source, &restore.args.topic_configs);
+            report.confirm_retention = settings::confirmation(
+                &self.source,
+                &restore.args.topic_configs,
+                restore.selection,
+            );
             let segments = self.chains.iter().flat_map(|chain| &chain.segments);
             let bytes = segments.map(|it| it.stored.bytes()).sum();
             report.notes.push(ownership::describe_delay(restore, name, bytes));
@@ -129,7 +132,8 @@ impl<'a> Plan<'a> {
     /// Says when the `retention.ms` of an override, or else of the original, deletes the restored segments.
     fn describe_expiry(&self, restore: &Restore<'_>) -> Option<String> {
         const KEY: &str = "retention.ms";
-        let limit = |value: &str| value.parse::<i64>().ok().filter(|ms| *ms >= 0);
+        let is_limit = |ms: &i64| *ms >= 0 && SuspendedRetention::decode(*ms).is_none();
+        let limit = |value: &str| value.parse::<i64>().ok().filter(is_limit);
         let (ms, condition) = match self.definition.settings.get(KEY).and_then(|it| limit(it)) {
             Some(ms) => (ms, "with"),
             None if restore.args.take_ownership => {
@@ -168,10 +172,12 @@ impl<'a> Plan<'a> {
         let name = &self.definition.name;
         Some(format!(
             "topic {name}: this cluster has deleted {} of its segments, and keeps their objects only until {}. Save \
-             the records before that with `ottla topic backup {} --to DIRECTORY`",
+             the records before that with `{}`",
             ends_ms.len(),
             show_millis(ends_ms.iter().copied().min()?.max(now_millis())),
-            shell_word(name)
+            restore
+                .selection
+                .command(&format!("topic backup --to DIRECTORY -- {}", shell_word(name)))
         ))
     }
 

@@ -5,6 +5,7 @@ use ottla_tiered::restore::TopicRecord;
 
 use crate::client::text::shell_word;
 use crate::client::units::plain_value;
+use crate::shared::servers::Selection;
 
 /// The local retention if the original one is unknown: a day.
 const LOCAL_RETENTION_MS: &str = "86400000";
@@ -59,6 +60,7 @@ pub(super) fn required(state: RestoreState) -> Settings {
 pub(super) fn confirmation(
     source: &TopicRecord<'_>,
     overrides: &[(String, String)],
+    selection: &Selection,
 ) -> Option<String> {
     let mut flags = String::new();
     for total in ["retention.ms", "retention.bytes"] {
@@ -76,7 +78,8 @@ pub(super) fn confirmation(
     if source.definition.is_none() {
         flags += " -c retention.ms=MILLISECONDS";
     }
-    (!flags.is_empty()).then(|| format!("ottla topic alter {}{flags}", shell_word(source.name)))
+    let words = format!("topic alter{flags} -- {}", shell_word(source.name));
+    (!flags.is_empty()).then(|| selection.command(&words))
 }
 
 /// The original's local limit that belongs to the setting `total`, unless it followed that setting.

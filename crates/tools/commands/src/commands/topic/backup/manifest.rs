@@ -8,6 +8,15 @@ use crate::client::TopicPartition;
 use crate::shared::backup::files::Checksums;
 
 pub(crate) const MANIFEST: &str = "topics.json";
+/// The settings that decide which records a topic keeps. A backup stores them even if the topic inherits them.
+pub(crate) const RETENTION_KEYS: [&str; 6] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
 
 /// The contents of [`MANIFEST`].
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -40,6 +49,12 @@ pub(crate) struct Topic {
     /// The topic's own settings; the value of a sensitive one is `None`.
     #[serde(default)]
     pub(crate) settings: BTreeMap<String, Option<String>>,
+    /// The values of the [`RETENTION_KEYS`] that the topic inherited; empty in a backup of an older release.
+    #[serde(default)]
+    pub(crate) inherited: BTreeMap<String, String>,
+    /// Whether the topic is known to hold the state of a schema registry.
+    #[serde(default)]
+    pub(crate) is_registry: bool,
     /// Record counts by partition, omitting empty partitions.
     #[serde(default)]
     pub(crate) records: BTreeMap<i32, u64>,

@@ -8,11 +8,12 @@ use ottla_metadata::names::{METADATA_TOPIC, is_internal_topic};
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::{ErrorCode, Uuid};
 
-use super::manifest::Topic;
+use super::manifest::{RETENTION_KEYS, Topic};
 use crate::client::admin::configs::{ConfigResource, ConfigType};
 use crate::client::{Cluster, topic_names, topic_not_found};
 use crate::failure::{Failure, Outcome, check};
 use crate::shared::problems::warn;
+use crate::shared::requests::probe;
 
 /// A topic to back up.
 pub(super) struct Source {
@@ -52,7 +53,21 @@ pub(super) async fn describe(
             }
         }
     }
+    mark_registries(cluster, &mut sources).await;
     Ok(sources)
+}
+
+/// A restore also recognizes `_schemas` by its name, so a failed lookup does not prevent the backup.
+async fn mark_registries(cluster: &mut Cluster, sources: &mut BTreeMap<String, Source>) {
+    if !sources.values().any(|source| source.is_compacted && source.topic.partitions == 1) {
+        return;
+    }
+    let names = probe(cluster, async |cluster| cluster.registry_topics().await).await;
+    for name in names.ok().flatten().unwrap_or_default() {
+        if let Some(source) = sources.get_mut(&name) {
+            source.topic.is_registry = true;
+        }
+    }
 }
 
 fn denied(topic: &str, operation: &str) -> String {
@@ -111,6 +126,11 @@ async fn describe_topic(
     let policy = entries.iter().find(|entry| entry.name == "cleanup.policy");
     let is_compacted =
         policy.and_then(|entry| entry.value.as_deref()).is_some_and(|is| is.contains("compact"));
+    let inherited = entries
+        .iter()
+        .filter(|entry| !entry.is_set(ConfigType::Topic) && RETENTION_KEYS.contains(&&*entry.name))
+        .filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?)))
+        .collect();
     let set = entries
         .into_iter()
         .filter(|entry| entry.is_set(ConfigType::Topic) && entry.name != RestoreState::KEY)
@@ -121,6 +141,8 @@ async fn describe_topic(
         partitions: i32::try_from(metadata.partitions.len()).unwrap_or(i32::MAX),
         replicas: replicas.and_then(|count| i16::try_from(count).ok()),
         settings: set.map(|entry| (entry.name, entry.value)).collect(),
+        inherited,
+        is_registry: false,
         records: BTreeMap::new(),
     };
     Ok(Source { topic, id: metadata.topic_id, is_compacted })

@@ -4,6 +4,7 @@
 //! changes something. It finishes one topic at a time, so a failure leaves at most one topic incomplete.
 
 mod groups;
+mod retention;
 mod target;
 mod verify;
 
@@ -15,6 +16,7 @@ use ottla_protocol::ErrorCode;
 use serde_json::json;
 
 use self::groups::GroupTarget;
+use self::retention::Defaults;
 use self::target::Target;
 use self::verify::Backup;
 use crate::client::text::shell_word;
@@ -26,15 +28,22 @@ use crate::runtime::until_signal;
 use crate::shared::backup::manifest::{
     check_defects, checksum_note, incomplete_note, warn_incomplete,
 };
+use crate::shared::backup::retention::{Suspension, describe as describe_suspensions};
+use crate::shared::backup::schema_ids;
+use crate::shared::messages::list;
 use crate::shared::problems::{require_none, warn};
+use crate::shared::requests::probe;
 use crate::shared::servers::Selection;
 
 pub(super) const EXAMPLES: &str = "\
 The command verifies the backup before it changes anything, and checks the record counts afterwards.
 The topics must not exist, and their groups must have no active members. The topics are created with
-their original settings. Records keep their partition, order, timestamp, key and headers, and get
-new offsets starting at 0. Groups resume at the same records. Records older than the topic's
-retention are deleted soon after the restore; raise the retention with -c to keep them.
+their original settings, including inherited retention. Records keep their partition, order,
+timestamp, key and headers, and get new offsets starting at 0. Groups resume at the same records.
+
+If a topic's records have expired, or would within a day, its retention by time is suspended until
+you run the command that the output shows. retention.bytes and -c retention.ms apply at once. A
+restored schema registry skips a million IDs.
 
 Examples:
   ottla topic restore --from /backup/monday
@@ -85,6 +94,10 @@ struct Restore<'a> {
     problems: Vec<String>,
     /// Why groups were not restored, by group id.
     failed_groups: BTreeMap<&'a str, Failure>,
+    /// The destination's names of schema registry topics.
+    registries: Vec<String>,
+    /// The last id that a restored schema registry skips.
+    skipped_schema_id: Option<i32>,
 }
 
 /// Runs the command with `--verify-only`.
@@ -127,15 +140,22 @@ pub(super) async fn run(
         require_none(&restore.all_problems(), what, advice)?;
     }
     warn(&expiring);
-    if let Err(failure) = until_signal(restore.execute(cluster)).await {
-        warn(&restore.all_problems());
+    let done = until_signal(restore.execute(cluster)).await;
+    let problems = restore.all_problems();
+    let suspensions = restore.suspensions(selection);
+    let notes = restore.notes(&suspensions);
+    // A failure ends without a report, but the finished topics stay.
+    if done.is_err() || (!problems.is_empty() && !args.allow_incomplete) {
+        notes.iter().for_each(print_error);
+    }
+    if let Err(failure) = done {
+        warn(&problems);
         restore
             .describe_state(selection)
             .iter()
             .for_each(|line| print_error(format_args!("ottla: {line}")));
         return Err(failure);
     }
-    let problems = restore.all_problems();
     let retry = restore.retry_groups(selection);
     if !args.allow_incomplete {
         let advice =
@@ -157,13 +177,16 @@ pub(super) async fn run(
         "groups": groups,
         "skipped": skipped,
         "expiring": expiring,
+        "suspended_retention": suspensions,
+        "skipped_schema_id": restore.skipped_schema_id,
     });
     out.report(&summary, || {
-        format!(
+        let first = format!(
             "Restored {topics} topic(s) with {records} record(s) and the offsets of {groups} \
-             group(s).{}\n",
+             group(s).{}",
             incomplete_note(&skipped)
-        )
+        );
+        [first].into_iter().chain(notes).map(|line| line + "\n").collect::<String>()
     })
 }
 
@@ -217,6 +240,8 @@ impl<'a> Restore<'a> {
             has_begun: false,
             problems: Vec::new(),
             failed_groups: BTreeMap::new(),
+            registries: vec!["_schemas".to_owned()],
+            skipped_schema_id: None,
         })
     }
 
@@ -224,9 +249,15 @@ impl<'a> Restore<'a> {
     async fn validate(&mut self, cluster: &mut Cluster) -> Outcome<Vec<String>> {
         let existing = BTreeSet::from_iter(topic_names(&cluster.all_topics().await?));
         let mut expiring = Vec::new();
+        let restores_records = self.args.only_groups.is_empty();
+        let mut defaults = Defaults::default();
+        if restores_records {
+            defaults = Defaults::read(cluster).await;
+            let names = probe(cluster, async |cluster| cluster.registry_topics().await).await;
+            self.registries.extend(names.ok().flatten().unwrap_or_default());
+        }
         for topic in &mut self.topics {
             let name = topic.name;
-            let restores_records = self.args.only_groups.is_empty();
             if restores_records {
                 if existing.contains(name) {
                     return Err(Failure::Failed(format!(
@@ -234,8 +265,9 @@ impl<'a> Restore<'a> {
                          with --as"
                     )));
                 }
-                let effective = topic.validate(cluster, self.args, &mut self.problems).await?;
-                expiring.extend(topic.expiry(self.backup, &effective));
+                topic.keep_inherited(&defaults);
+                topic.validate(cluster, self.args, &mut self.problems).await?;
+                expiring.extend(topic.protect_records(self.args, self.backup, &defaults));
             } else {
                 if !existing.contains(name) {
                     return Err(crate::client::topic_not_found(name));
@@ -269,6 +301,11 @@ impl<'a> Restore<'a> {
                 })?;
                 topic.fill(cluster, &self.args.from, self.backup, &mut progress).await?;
                 self.problems.extend(topic.check_counts(cluster, self.backup).await?);
+                // The registry accepts changes once the topic has its settings.
+                if topic.is_registry(&self.registries) {
+                    let id = topic.skip_schema_ids(cluster, &self.args.from, self.backup).await?;
+                    self.skipped_schema_id = self.skipped_schema_id.max(id);
+                }
                 topic.apply_settings(cluster).await?;
             }
             for group in &self.groups {
@@ -283,6 +320,34 @@ impl<'a> Restore<'a> {
         }
         progress.finish();
         Ok(())
+    }
+
+    /// The topics whose records and settings this run has restored.
+    fn restored(&self) -> impl Iterator<Item = &Target<'a>> {
+        self.topics.iter().take(if self.args.only_groups.is_empty() { self.finished } else { 0 })
+    }
+
+    fn suspensions(&self, selection: &Selection) -> Vec<Suspension> {
+        let of =
+            |topic: &Target<'_>| Some(Suspension::new(topic.name, topic.suspended()?, selection));
+        self.restored().filter_map(of).collect()
+    }
+
+    /// Describes how the restored topics differ from the original ones.
+    fn notes(&self, suspensions: &[Suspension]) -> Vec<String> {
+        let mut notes = Vec::from_iter(self.skipped_schema_id.map(schema_ids::describe));
+        let unknown =
+            self.restored().filter(|it| it.suspended().is_some() && it.has_unknown_retention());
+        let unknown: Vec<_> = unknown.map(|topic| topic.name).collect();
+        if !unknown.is_empty() {
+            notes.push(format!(
+                "The backup lacks the retention and cleanup settings that these topics inherited, so check that this \
+                 cluster's defaults suit them: {}.",
+                list(unknown)
+            ));
+        }
+        notes.extend(describe_suspensions(suspensions));
+        notes
     }
 
     fn all_problems(&self) -> Vec<String> {

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use ottla_config::RestoreState;
-use ottla_metadata::mirror;
+use ottla_metadata::{SuspendedRetention, mirror};
 use ottla_protocol::ErrorCode;
-use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
 use ottla_protocol::records::{BatchView, Compression, Record, records};
 
 use super::super::backup::manifest::{Topic, segment};
 use super::Args;
+use super::retention::{Defaults, TimeLimit};
 use super::verify::Backup;
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
 use crate::client::admin::offsets::OffsetSpec;
@@ -21,6 +21,7 @@ use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, check};
 use crate::io::progress::Progress;
 use crate::logdump::segment::Entries;
+use crate::shared::backup::schema_ids::RestoredRegistry;
 use crate::shared::requests::until_known;
 use crate::time::{now_millis, show_millis};
 
@@ -68,14 +69,23 @@ impl<'a> Target<'a> {
         }
     }
 
+    /// Turns the retention that the topic inherited into overrides, where the destination's default may differ.
+    pub(super) fn keep_inherited(&mut self, defaults: &Defaults) {
+        for (key, value) in &self.source.inherited {
+            if !defaults.has(key, value) {
+                self.settings.entry(key.clone()).or_insert_with(|| value.clone());
+            }
+        }
+    }
+
     /// Checks that the cluster will create the topic, without changing anything. Drops the backup's settings
-    /// that the cluster rejects, and describes them in `problems`. Returns the topic's effective settings.
+    /// that the cluster rejects, and describes them in `problems`.
     pub(super) async fn validate(
         &mut self,
         cluster: &mut Cluster,
         args: &Args,
         problems: &mut Vec<String>,
-    ) -> Outcome<BTreeMap<String, String>> {
+    ) -> Outcome {
         let is_invalid = |failure: &Failure| failure.code() == Some(ErrorCode::InvalidConfig);
         let mut result = self.request(cluster, self.settings.clone(), true).await;
         if result.as_ref().is_err_and(is_invalid) {
@@ -92,42 +102,74 @@ impl<'a> Target<'a> {
             }
             result = self.request(cluster, self.settings.clone(), true).await;
         }
-        let result = result.map_err(|failure| match failure.code() {
+        result.map_err(|failure| match failure.code() {
             Some(ErrorCode::PolicyViolation) => Failure::Failed(format!(
                 "nothing was restored: {failure}; change the limit, set --replicas for a \
                  replication factor, or name the other topics"
             )),
             _ => failure,
-        });
-        let effective = result?.configs.unwrap_or_default().into_iter();
+        })?;
         // Brokers authorize this before they find that the topic does not exist yet.
         match cluster.incremental_alter_configs(&ConfigResource::topic(self.name), &[]).await {
             Err(failure) if failure.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
                 Err(Failure::Failed(format!("a restore needs AlterConfigs on {failure}")))
             }
-            _ => Ok(effective
-                .filter_map(|c| Some((c.name.to_string(), c.value?.to_string())))
-                .collect()),
+            _ => Ok(()),
         }
     }
 
-    /// Describes the records that the topic's `effective` settings will delete soon after the restore.
-    pub(super) fn expiry(
-        &self,
+    /// Suspends the retention by time if it may soon delete restored records. A `retention.ms` that the user has
+    /// given applies; the result then describes the records that it deletes.
+    pub(super) fn protect_records(
+        &mut self,
+        args: &Args,
         backup: &Backup,
-        effective: &BTreeMap<String, String>,
+        defaults: &Defaults,
     ) -> Option<String> {
-        let retention: i64 = effective.get("retention.ms")?.parse().ok()?;
-        let oldest = backup.oldest_timestamp(self.source)?;
-        let deletes = retention >= 0 && effective.get("cleanup.policy")?.contains("delete");
-        (deletes && oldest < now_millis().saturating_sub(retention)).then(|| {
-            format!(
-                "topic {} has records from {}, older than its retention.ms={retention}, so the \
-                 broker will soon delete them; to keep them, restore with -c retention.ms=-1",
-                self.name,
-                show_millis(oldest)
-            )
-        })
+        const KEY: &str = SuspendedRetention::KEY;
+        let (limit, oldest) =
+            (defaults.time_limit(&self.settings), backup.oldest_timestamp(self.source));
+        if args.configs.iter().any(|(key, _)| key == KEY) {
+            let (TimeLimit::Millis(retention), Some(oldest)) = (limit, oldest) else { return None };
+            return (oldest < now_millis().saturating_sub(retention)).then(|| {
+                format!(
+                    "topic {} has records from {}, older than its retention.ms={retention}, so the \
+                     broker will soon delete them; to keep them, restore without -c retention.ms",
+                    self.name,
+                    show_millis(oldest)
+                )
+            });
+        }
+        let is_needed = match limit {
+            TimeLimit::Unlimited => false,
+            TimeLimit::Unknown => true,
+            TimeLimit::Millis(_) if self.has_unknown_retention() => true,
+            TimeLimit::Millis(ms) => {
+                oldest.is_some_and(|oldest| SuspendedRetention::is_needed(ms, oldest, now_millis()))
+            }
+        };
+        if is_needed && let Some(suspended) = SuspendedRetention::of_overrides(&self.settings) {
+            self.settings.extend(suspended.settings(&self.settings));
+        }
+        None
+    }
+
+    /// Whether the topic inherited a retention that its backup lacks.
+    pub(super) fn has_unknown_retention(&self) -> bool {
+        let Topic { settings, inherited, .. } = self.source;
+        !settings.contains_key(SuspendedRetention::KEY)
+            && !inherited.contains_key(SuspendedRetention::KEY)
+    }
+
+    /// The retention that is suspended, by this restore or since an earlier one.
+    pub(super) fn suspended(&self) -> Option<SuspendedRetention> {
+        SuspendedRetention::parse(self.settings.get(SuspendedRetention::KEY)?)
+    }
+
+    /// Whether the topic holds a schema registry's state. `registries` are the destination's topics of that kind.
+    pub(super) fn is_registry(&self, registries: &[String]) -> bool {
+        let is_named = registries.iter().any(|it| *it == self.source.topic || it == self.name);
+        self.source.partitions == 1 && (self.source.is_registry || is_named)
     }
 
     /// The settings that replace the topic's own while its records are restored.
@@ -143,7 +185,7 @@ impl<'a> Target<'a> {
     pub(super) async fn create(&self, cluster: &mut Cluster) -> Outcome {
         let mut settings = self.settings.clone();
         settings.extend(self.deferred().map(|(key, value)| (key.to_owned(), value.to_owned())));
-        self.request(cluster, settings, false).await.map(drop)
+        self.request(cluster, settings, false).await
     }
 
     async fn request(
@@ -151,7 +193,7 @@ impl<'a> Target<'a> {
         cluster: &mut Cluster,
         settings: BTreeMap<String, String>,
         validate_only: bool,
-    ) -> Outcome<CreatableTopicResult> {
+    ) -> Outcome {
         let new = NewTopic {
             name: self.name,
             partitions: Some(self.source.partitions),
@@ -161,8 +203,7 @@ impl<'a> Target<'a> {
             ..NewTopic::default()
         };
         let made = cluster.create_topic(&new).await?;
-        check(format_args!("topic {}", self.name), made.error_code, made.error_message.as_deref())?;
-        Ok(made)
+        check(format_args!("topic {}", self.name), made.error_code, made.error_message.as_deref())
     }
 
     /// Produces the records to the new topic.
@@ -226,6 +267,29 @@ impl<'a> Target<'a> {
             }
         }
         Err(changed(&format_args!("{left} record(s) are missing")))
+    }
+
+    /// Appends the records that make a registry skip ids. Returns the last skipped id; `None` for an empty topic.
+    pub(super) async fn skip_schema_ids(
+        &self,
+        cluster: &mut Cluster,
+        from: &Path,
+        backup: &Backup,
+    ) -> Outcome<Option<i32>> {
+        let partition = TopicPartition::new(&self.source.topic, 0);
+        if backup.records(&partition) == 0 {
+            return Ok(None);
+        }
+        let mut registry = RestoredRegistry::default();
+        registry.read(&from.join(segment(&partition)))?;
+        let skipped_id = registry.skipped_id(None);
+        let config = ProducerConfig { compression: Compression::Lz4, acks: -1 };
+        let mut producer = Producer::new(cluster, config).await?;
+        for record in registry.reservations(skipped_id) {
+            producer.append(cluster, self.name, Some(0), record).await?;
+        }
+        producer.flush(cluster).await?;
+        Ok(Some(skipped_id))
     }
 
     /// Fails if a partition has fewer records than the backup. Describes the partitions that have more.
