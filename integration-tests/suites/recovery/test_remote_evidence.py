@@ -173,6 +173,20 @@ def test_a_restored_node_names_the_later_records_and_delays_only_existing_ones()
         ottla(node, "topic", "backup", "ledger-later", "--to", node.directory / "records")
 
 
+def test_a_suspension_hides_no_longer_retention_of_the_catalog():
+    with source("raised") as (node, store, topic):
+        topic.alter("retention.ms=7200000")
+        storage(node, "backup", "--to", backup := node.directory / "backup")
+        topic.alter("retention.ms=-1")
+        rounds.await_catalog_update(node)
+        node.kill()
+        shutil.rmtree(node.data)
+        report = storage(node, "restore", "--from", backup, "--take-over-remote-storage")
+        assert "topic alter -c retention.ms=7200000 -- ledger" in report
+        node.start()
+        until("the health issue", lambda: "ottla config set topic ledger retention.ms=-1" in node.admin_page("/readyz"))
+
+
 def test_a_read_only_copy_of_a_deleted_topic_names_its_deadline():
     with source("lost") as (old, store, topic), single("mistaken", located(store)) as node:
         old.kill()

@@ -22,6 +22,7 @@ from harness.waiting import until
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("java", "minio"), pytest.mark.timeout(600)]
 
 METADATA = "__remote_log_metadata"
+METADATA_RETENTION = "rlmm.config.remote.log.metadata.topic.retention.ms"
 
 
 def drill(store: Minio, original: Topic, records: remote.Records) -> None:
@@ -266,6 +267,11 @@ def test_the_remote_log_metadata_is_rebuilt(loss: str) -> None:
         if loss == "trimmed":
             remote.run(node, "strays", "--delete", listed["id"], "--execute", code=1, error="were deleted")
             remote.run(node, "restore", "--all", code=1, error=f"--delete --topic {METADATA}")
+            # A retention of 0 is a limit, which explains the loss.
+            limited = node.directory / "limited.properties"
+            limited.write_text((node.directory / "ottla.properties").read_text() + f"\n{METADATA_RETENTION}=0\n")
+            command = [os.environ["OTTLA_BIN"], "remote", "restore", "--all", "--dry-run", "-b", node.address, "--config", limited]
+            assert "were deleted" not in subprocess.run(command, capture_output=True, text=True, timeout=SECONDS).stderr
             topic.tool("kafka-topics", "--delete", "--topic", METADATA)
         [report] = remote.run(node, "restore", "--all")["topics"]
         # After a deletion, the broker may have written the entries again before it stopped.

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use ottla_config::{TopicSettings, enables_tiering};
-use ottla_metadata::{Image, RecoveryHistory};
+use ottla_metadata::{Image, RecoveryHistory, SuspendedRetention};
 use ottla_protocol::ids::{Offset, Timestamp};
 
 use super::source::Source;
@@ -139,9 +139,22 @@ pub(super) fn is_rolled_back(stored: &Topics, image: &Image, log: &dyn MetadataL
     is_beyond_metadata || is_discarded_by_recovery || has_another_batch()
 }
 
-/// Returns the settings that make `config` retain at least `wanted`.
-pub(super) fn extension(config: &TopicSettings, wanted: Retention) -> Vec<(&'static str, i64)> {
-    let (now, mut settings) = (Retention::of(config), Vec::new());
+/// Returns the settings that make `config` retain at least `wanted`. `default_ms` is the brokers' retention by time.
+pub(super) fn extension(
+    config: &TopicSettings,
+    mut wanted: Retention,
+    default_ms: i64,
+) -> Vec<(&'static str, i64)> {
+    let resumed = |ms| match SuspendedRetention::decode(ms)? {
+        SuspendedRetention::Inherited => Some(default_ms),
+        SuspendedRetention::Own(ms) => Some(ms),
+    };
+    let (mut now, mut settings) = (Retention::of(config), Vec::new());
+    // A restore's suspension must not hide that the operator would resume a shorter retention.
+    if let Some(ms) = resumed(now.ms) {
+        now.ms = ms;
+        wanted.ms = resumed(wanted.ms).unwrap_or(wanted.ms);
+    }
     for (total, local, wanted, now) in [
         ("retention.ms", "local.retention.ms", wanted.ms, now.ms),
         ("retention.bytes", "local.retention.bytes", wanted.bytes, now.bytes),

@@ -134,8 +134,9 @@ impl Source for CatalogSource {
             topic.partitions().filter_map(|(index, _)| self.partitions.get(topic.id, index.0));
         let configs =
             replicas.map(|it| Arc::clone(&it.topic_settings())).chain([Arc::new(current)]);
-        let settings: BTreeMap<_, _> =
-            configs.flat_map(|it| rollback::extension(&it, wanted)).collect();
+        let settings: BTreeMap<_, _> = configs
+            .flat_map(|it| rollback::extension(&it, wanted, defaults.retention_ms))
+            .collect();
         (!settings.is_empty()).then(|| LostRetention { topic: topic.name.to_string(), settings })
     }
 
