@@ -7,12 +7,13 @@ import subprocess
 
 import pytest
 
+from harness.nodes import node_health
 from harness.broker import CLUSTER_ID
 from harness.stores.object_store import Directory
 from harness.tiered import remote, rounds, tiering
 from harness.tiered.remote_source import OWN, await_catalog, located, ottla, plain, run_printed, single, source, write_singly
 from harness.tiered.tiered_topic import LATEST, SECONDS, Topic
-from harness.waiting import eventually
+from harness.waiting import eventually, until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.timeout(600)]
 
@@ -184,7 +185,7 @@ def test_a_suspension_hides_no_longer_retention_of_the_catalog():
         report = storage(node, "restore", "--from", backup, "--take-over-remote-storage")
         assert "topic alter -c retention.ms=7200000 -- ledger" in report
         node.start()
-        until("the health issue", lambda: "ottla config set topic ledger retention.ms=-1" in node.admin_page("/readyz"))
+        until("the health issue", lambda: "ottla config set topic ledger retention.ms=-1" in node_health.page(node, "/readyz"))
 
 
 def test_a_read_only_copy_of_a_deleted_topic_names_its_deadline():
