@@ -7,8 +7,8 @@ import subprocess
 
 import pytest
 
-from harness.nodes import node_health
 from harness.broker import CLUSTER_ID
+from harness.nodes import node_health
 from harness.stores.object_store import Directory
 from harness.tiered import remote, rounds, tiering
 from harness.tiered.remote_source import OWN, await_catalog, located, ottla, plain, run_printed, single, source, write_singly
