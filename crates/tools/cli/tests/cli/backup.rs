@@ -230,7 +230,8 @@ fn topics_are_copied_and_come_back_with_their_groups() {
     let named = fresh("named");
     ok(&format!("{from} {topic} --as {named} -c cleanup.policy=delete"));
     let described = json(&format!("topic describe {named}"));
-    let settings = serde_json::json!({"cleanup.policy": "delete", "max.message.bytes": "2000000"});
+    // With this policy, the old records would expire, so the inherited retention is suspended.
+    let settings = json!({"cleanup.policy": "delete", "max.message.bytes": "2000000", "retention.ms": "8999999999999999"});
     assert_eq!(described[0]["settings"], settings);
     assert_eq!(records(&named, &node().address).len(), 4);
 
