@@ -15,13 +15,14 @@ from harness.broker import CLUSTER_ID
 from harness.cluster import random_uuid
 from harness.stores.object_store import Minio
 from harness.tiered import remote, rounds, tiering
-from harness.tiered.remote_source import OWN, await_catalog, commit, committed, located, member, ottla, plain, single, source
+from harness.tiered.remote_source import OWN, await_catalog, commit, committed, located, member, ottla, plain, run_printed, single, source
 from harness.tiered.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, SECONDS, Topic
 from harness.waiting import until
 
 pytestmark = [pytest.mark.tier("system"), pytest.mark.needs("java", "minio"), pytest.mark.timeout(600)]
 
 METADATA = "__remote_log_metadata"
+METADATA_RETENTION = "rlmm.config.remote.log.metadata.topic.retention.ms"
 
 
 def drill(store: Minio, original: Topic, records: remote.Records) -> None:
@@ -81,8 +82,8 @@ def test_three_nodes_lose_all_disks_twice() -> None:
             resumes(topic, "billing", [5, 6], records)
             assert committed(topic, "ahead") == ends, "lowered offsets"
             assert " retention.ms=-1" in topic.tool("kafka-configs", "--describe", "--topic", topic.name)
-            assert report["confirm_retention"] == "ottla topic alter ledger -c retention.ms=3600000 -c local.retention.ms=-2"
-            ottla(node, *report["confirm_retention"].split()[1:])
+            assert report["confirm_retention"].endswith(" topic alter -c retention.ms=3600000 -c local.retention.ms=-2 -- ledger")
+            run_printed(node, report["confirm_retention"])
             ottla(node, "topic", "alter", "ledger", "-c", "retention.ms=50min")
             topic.committed = [[number for partition, _, number in records if partition == index] for index in topic.partitions]
             topic.move_to(*reversed(topic.state().replicas))
@@ -266,6 +267,11 @@ def test_the_remote_log_metadata_is_rebuilt(loss: str) -> None:
         if loss == "trimmed":
             remote.run(node, "strays", "--delete", listed["id"], "--execute", code=1, error="were deleted")
             remote.run(node, "restore", "--all", code=1, error=f"--delete --topic {METADATA}")
+            # A retention of 0 is a limit, which explains the loss.
+            limited = node.directory / "limited.properties"
+            limited.write_text((node.directory / "ottla.properties").read_text() + f"\n{METADATA_RETENTION}=0\n")
+            command = [os.environ["OTTLA_BIN"], "remote", "restore", "--all", "--dry-run", "-b", node.address, "--config", limited]
+            assert "were deleted" not in subprocess.run(command, capture_output=True, text=True, timeout=SECONDS).stderr
             topic.tool("kafka-topics", "--delete", "--topic", METADATA)
         [report] = remote.run(node, "restore", "--all")["topics"]
         # After a deletion, the broker may have written the entries again before it stopped.
