@@ -190,7 +190,7 @@ def test_a_user_may_do_what_the_rules_say_and_why_names_them(node):
     topic, name = fresh("why"), fresh("why-user")
     alone, path = user(node, name), settings(node, name, "SCRAM-SHA-256", name, "a user's password")
     admin(node, "topic", "create", topic)
-    assert f"To add one, run `ottla acl add {name} write topic {topic}`" in admin(node, "acl", "why", name, "write", "topic", topic)
+    assert f" acl add {name} write topic {topic}`" in admin(node, "acl", "why", name, "write", "topic", topic)
     _, errors, code = ottla("-C", alone, "topic", "produce", topic, "refused")
     assert code != 0, f"a record without a right was taken: {errors}"
     admin(node, "acl", "add", name, "write", "topic", f"{topic[:-1]}*")

@@ -5,7 +5,9 @@ use std::sync::OnceLock;
 
 use crate::text::shell_word;
 
-/// The options that select this process's cluster, each after a space.
+const NAME: &str = "ottla";
+
+/// The start of a command for this process's cluster.
 static SELECTION: OnceLock<String> = OnceLock::new();
 
 /// The start of every advised command, as in ``format!("run `{OTTLA} topic list`")``.
@@ -15,21 +17,26 @@ pub const OTTLA: Program = Program;
 #[derive(Debug, Clone, Copy)]
 pub struct Program;
 
+/// Returns the start of a command with these options, which select a cluster. Their values must not be secrets.
+pub fn command_start(options: &[(&str, String)]) -> String {
+    let option = |(name, value): &(&str, String)| format!(" {name} {}", shell_word(value));
+    format!("{NAME}{}", options.iter().map(option).collect::<String>())
+}
+
 impl Program {
-    /// Records the options that select the cluster, and their values, which must not be secrets. The first call counts.
+    /// Records the options that select this process's cluster. The first call counts.
     pub fn select(self, options: &[(&str, String)]) {
-        let option = |(name, value): &(&str, String)| format!(" {name} {}", shell_word(value));
-        SELECTION.get_or_init(|| options.iter().map(option).collect());
+        SELECTION.get_or_init(|| command_start(options));
     }
 
     /// Whether a command needs options to reach the cluster.
     pub fn has_selection(self) -> bool {
-        SELECTION.get().is_some_and(|options| !options.is_empty())
+        SELECTION.get().is_some_and(|start| start != NAME)
     }
 }
 
 impl fmt::Display for Program {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ottla{}", SELECTION.get().map_or("", String::as_str))
+        f.write_str(SELECTION.get().map_or(NAME, String::as_str))
     }
 }

@@ -8,6 +8,7 @@ use std::ops::ControlFlow::{Break, Continue};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::advice::OTTLA;
 use crate::{Access, Address, Connection, TopicPartition, retry_if, text};
 use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -591,7 +592,7 @@ fn node_address(id: i32, host: &str, port: i32) -> Option<(i32, Address)> {
 /// The error for a topic that does not exist.
 pub fn topic_not_found(name: &str) -> Failure {
     Failure::NotFound(format!(
-        "topic {name} does not exist; run `ottla topic list` to see the topics"
+        "topic {name} does not exist; run `{OTTLA} topic list` to see the topics"
     ))
 }
 

@@ -5,6 +5,7 @@ use std::{fmt, io};
 use ottla_net::client::ClientError;
 use ottla_protocol::ErrorCode;
 
+use crate::advice::OTTLA;
 use crate::auth::tls;
 
 /// The result of a client operation.
@@ -99,28 +100,36 @@ impl ApiError {
     }
 
     /// The remedy to suggest for this error code, if there is one.
-    fn advice(&self) -> Option<&'static str> {
+    fn advice(&self) -> Option<String> {
         Some(match self.error_code()? {
-            ErrorCode::UnknownTopicOrPartition => "run `ottla topic list` to see the topics",
-            ErrorCode::GroupIdNotFound => "run `ottla group list` to see the groups",
-            ErrorCode::TransactionalIdNotFound => "run `ottla txn list` to see the transactions",
+            ErrorCode::UnknownTopicOrPartition => {
+                format!("run `{OTTLA} topic list` to see the topics")
+            }
+            ErrorCode::GroupIdNotFound => format!("run `{OTTLA} group list` to see the groups"),
+            ErrorCode::TransactionalIdNotFound => {
+                format!("run `{OTTLA} txn list` to see the transactions")
+            }
             ErrorCode::NonEmptyGroup => {
-                "stop the group's members first; `ottla group describe` lists them"
+                format!("stop the group's members first; `{OTTLA} group describe` lists them")
             }
             ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration => {
-                "the group has active members; stop them first"
+                "the group has active members; stop them first".to_owned()
             }
-            ErrorCode::UnsupportedVersion => "`ottla cluster info` shows the broker's features",
+            ErrorCode::UnsupportedVersion => {
+                format!("`{OTTLA} cluster info` shows the broker's features")
+            }
             ErrorCode::TopicAuthorizationFailed
             | ErrorCode::GroupAuthorizationFailed
             | ErrorCode::ClusterAuthorizationFailed
             | ErrorCode::TransactionalIdAuthorizationFailed
             | ErrorCode::DelegationTokenAuthorizationFailed => {
-                "run `ottla acl why` as an administrator to see which ACL is missing or denies \
+                format!(
+                    "run `{OTTLA} acl why` as an administrator to see which ACL is missing or denies \
                  access"
+                )
             }
             ErrorCode::SecurityDisabled => {
-                "to enable ACLs, set authorizer.class.name in the broker configuration"
+                "to enable ACLs, set authorizer.class.name in the broker configuration".to_owned()
             }
             _ => return None,
         })

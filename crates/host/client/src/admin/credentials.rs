@@ -15,6 +15,7 @@ use ottla_protocol::private_tags::{NodeUser, OtherCredentials, PrivateField, Sas
 use ottla_security::sasl::{Hash, Mechanism};
 
 use crate::Cluster;
+use crate::advice::OTTLA;
 use crate::text::shell_word;
 
 /// How long a silent node may delay the change.
@@ -119,7 +120,7 @@ impl UserCredentials {
         (!self.used_by.is_empty()).then(|| {
             format!(
                 "user {} is the login of {} between nodes, so its removal would disconnect the cluster; give the nodes \
-                 another user first, or run `ottla user remove {} --allow-node-user`",
+                 another user first, or run `{OTTLA} user remove {} --allow-node-user`",
                 self.user,
                 nodes(&self.used_by),
                 shell_word(&self.user)
@@ -139,8 +140,8 @@ impl UserCredentials {
         let mut warnings = Vec::new();
         for hash in self.scram.iter().flatten().filter(|hash| !changed.contains(hash)) {
             warnings.push(format!(
-                "user {user} keeps its existing {} password; `ottla user add {word}` replaces the \
-                 passwords of both mechanisms, and `ottla user remove {word}` deletes them",
+                "user {user} keeps its existing {} password; `{OTTLA} user add {word}` replaces the \
+                 passwords of both mechanisms, and `{OTTLA} user remove {word}` deletes them",
                 Mechanism::Scram(*hash)
             ));
         }

@@ -4,6 +4,7 @@ use ottla_security::Operation;
 
 use super::configs::{ConfigResource, ConfigType, DescribeConfigsOptions};
 use crate::Cluster;
+use crate::advice::OTTLA;
 use crate::failure::{Outcome, failed};
 use crate::text::shell_word;
 
@@ -78,7 +79,7 @@ impl Cluster {
             Err(_) if rules.creates_topics => return Ok(None),
             Err(_) => {
                 return Ok(Some(format!(
-                    "it does not exist; run `ottla topic create {word} -c {ENABLE}=true`{}",
+                    "it does not exist; run `{OTTLA} topic create {word} -c {ENABLE}=true`{}",
                     rules.caveat(AUTO_CREATE)
                 )));
             }
@@ -91,12 +92,12 @@ impl Cluster {
         let values = values.remove(name).unwrap_or_default();
         if values.get(ENABLE).is_some_and(|value| !value.trim().eq_ignore_ascii_case("true")) {
             return Ok(Some(format!(
-                "it does not accept dead letters; run `ottla config set topic {word} {ENABLE}=true`"
+                "it does not accept dead letters; run `{OTTLA} config set topic {word} {ENABLE}=true`"
             )));
         }
         if values.get(POLICY).is_some_and(|policy| policy.contains("compact")) {
             return Ok(Some(format!(
-                "it is compacted, so it rejects dead letters without a key and keeps one per key; run `ottla config \
+                "it is compacted, so it rejects dead letters without a key and keeps one per key; run `{OTTLA} config \
                  set topic {word} {POLICY}=delete`"
             )));
         }

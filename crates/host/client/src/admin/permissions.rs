@@ -9,6 +9,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 use ottla_security::Operation;
 
 use super::configs::ConfigResource;
+use crate::advice::OTTLA;
 use crate::cluster::request_topics;
 use crate::failure::{Failure, Outcome, check};
 use crate::{Cluster, Coordinator, topic_names};
@@ -40,7 +41,7 @@ impl Cluster {
         if self.is_denied_on_cluster(operation).await? {
             Err(Failure::Failed(format!(
                 "the change would be denied: the user is not authorized to {operation:?} the \
-                 cluster; `ottla acl why` explains the decision"
+                 cluster; `{OTTLA} acl why` explains the decision"
             )))
         } else {
             Ok(())

@@ -9,6 +9,7 @@ use ottla_protocol::messages::{
 };
 use ottla_security::Operation;
 
+use crate::advice::OTTLA;
 use crate::failure::{Outcome, check, no_description};
 use crate::{Cluster, Coordinator};
 
@@ -53,7 +54,7 @@ impl Cluster {
             return Ok(());
         }
         let message = format!(
-            "partition(s) {} of {name} are offline and have no leader; run `ottla cluster health`",
+            "partition(s) {} of {name} are offline and have no leader; run `{OTTLA} cluster health`",
             list(offline)
         );
         let what = format_args!("{items} may be missing");

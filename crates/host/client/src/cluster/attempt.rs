@@ -9,6 +9,7 @@ use ottla_protocol::ApiKey;
 use ottla_protocol::codec::{ApiRequest, Message as _};
 
 use super::{Cluster, Target};
+use crate::advice::OTTLA;
 use crate::failure::{Failure, Outcome};
 use crate::{Address, Connection, TopicPartition};
 
@@ -224,7 +225,7 @@ pub(crate) fn advertised(failure: Failure, id: i32, address: &Address) -> Failur
     match failure {
         Failure::Unreachable(why) => Failure::Unreachable(format!(
             "failed to connect to broker {id} at its advertised address {address}: {why}; run \
-             `ottla doctor` to diagnose"
+             `{OTTLA} doctor` to diagnose"
         )),
         other => other,
     }

@@ -22,7 +22,13 @@ fn a_topic_is_created_described_altered_and_deleted() {
     ok(&format!("topic delete {topic}"));
     let (code, error) = fails(&format!("topic describe {topic}"));
     assert_eq!(code, 4);
-    assert!(error.contains(&format!("{topic} does not exist; run `ottla topic list`")), "{error}");
+    assert!(
+        error.contains(&format!(
+            "{topic} does not exist; run `ottla -b {} topic list`",
+            node().address
+        )),
+        "{error}"
+    );
     assert_eq!(fails(&format!("topic delete {topic}")).0, 4);
     ok(&format!("topic delete {topic} --if-exists"));
 }
@@ -413,7 +419,7 @@ fn topics_are_shown_before_a_pattern_deletes_them() {
 fn a_topic_that_is_not_there_is_told_with_the_command_that_makes_it() {
     let done = run(&["topic", "produce", "nowhere", "x"], b"");
     assert_eq!(done.code, 4);
-    assert!(done.err.contains("`ottla topic create nowhere`"), "{}", done.err);
+    assert!(done.err.contains(" topic create nowhere`"), "{}", done.err);
 }
 
 #[test]

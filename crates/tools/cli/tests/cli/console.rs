@@ -365,7 +365,7 @@ fn names_stay_text_except_in_the_piped_output_of_kafkas_tools() {
     assert!(!listed.contains('\u{9b}'));
     assert_eq!(serde_json::from_str::<Value>(&listed).unwrap()[0]["group"], name);
     let why = node.run(&["acl", "why", "CN=A B,O=R&D", "read", "group", "a\nb"], "").out;
-    assert!(why.contains(r"`ottla acl add 'CN=A B,O=R&D' read group $'a\012b'`"), "{why}");
+    assert!(why.contains(r" acl add 'CN=A B,O=R&D' read group $'a\012b'`"), "{why}");
 
     let tool = |words: &[&str]| {
         node.ok(&[&["kafka-consumer-groups", "--bootstrap-server", &node.broker], words].concat())

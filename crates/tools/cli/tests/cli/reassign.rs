@@ -94,7 +94,7 @@ fn balance_and_drain_keep_racks_and_work_with_a_dead_broker() {
     assert_eq!(leaders, [1, 1, 2, 2, 3, 3, 4, 4, 5, 5]);
 
     // A drained broker gets nothing, neither from a new topic nor from balancing.
-    assert_has(&nodes.ok("cluster drain 4 --execute"), "run `ottla cluster uncordon 4`");
+    assert_has(&nodes.ok("cluster drain 4 --execute"), " cluster uncordon 4`");
     assert_has(
         &nodes.exits(1, "kafka-topics --create --topic no --replica-assignment 4"),
         "cordoned",

@@ -62,3 +62,14 @@ fn a_tombstone_for_a_compacted_topic_needs_its_partition_or_partitioner() {
     ok(&format!("{produce} -p 1"));
     ok(&format!("{produce} --partition-by-key"));
 }
+
+#[test]
+fn an_advised_command_reaches_the_selected_cluster() {
+    let topic = fresh("advised");
+    let failed = ottla(&["topic", "produce", "-b", &node().address, &topic, "value"]);
+    let advice = failed.err.split('`').nth(1).unwrap();
+    assert_eq!(advice, format!("ottla -b {} topic create {topic}", node().address));
+    let words: Vec<&str> = advice.split(' ').skip(1).collect();
+    assert_eq!(ottla(&words).code, 0);
+    ok(&format!("topic describe {topic}"));
+}

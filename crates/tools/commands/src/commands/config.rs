@@ -7,6 +7,7 @@ use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource, ConfigType};
 use crate::client::admin::dead_letter_topic::DEAD_LETTER_TOPIC;
 use crate::client::admin::plan::Change;
+use crate::client::advice::OTTLA;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::runtime::block_on;
@@ -211,7 +212,7 @@ async fn get(
         let entry = entries.iter().find(|entry| entry.name == *key);
         let entry = entry.ok_or_else(|| {
             Failure::NotFound(format!(
-                "{resource} has no setting {key}; run `ottla config list TYPE NAME --all` to list \
+                "{resource} has no setting {key}; run `{OTTLA} config list TYPE NAME --all` to list \
                  its settings"
             ))
         })?;

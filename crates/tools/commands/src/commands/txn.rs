@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use crate::client::admin::reset::TopicScope;
 use crate::client::admin::transactions::ActiveProducer;
+use crate::client::advice::OTTLA;
 use crate::client::{Cluster, Coordinator};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
@@ -233,7 +234,7 @@ async fn abort(
     let found = found.ok_or_else(|| {
         Failure::NotFound(format!(
             "{partition} has no open transaction that starts at offset {start_offset}; run \
-             `ottla txn producers {}:{}` to list its transactions",
+             `{OTTLA} txn producers {}:{}` to list its transactions",
             partition.topic, partition.partition
         ))
     })?;

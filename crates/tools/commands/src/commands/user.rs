@@ -12,6 +12,7 @@ use crate::client::Cluster;
 use crate::client::admin::credentials::UserCredentials;
 use crate::client::admin::plan::Change;
 use crate::client::admin::validate;
+use crate::client::advice::OTTLA;
 use crate::client::text::{escape, shell_word};
 use crate::failure::{Failure, Outcome, file_error, print_error};
 use crate::io::input::Lines;
@@ -195,7 +196,7 @@ async fn remove(args: &RemoveArgs, cluster: &mut Cluster, out: &mut Out) -> Outc
     let before = cluster.find_credentials(user).await;
     if hashes.is_empty() && !before.has_other_login() {
         warn(&before, &hashes);
-        let text = format!("user {user} does not exist; run `ottla user list` to list users");
+        let text = format!("user {user} does not exist; run `{OTTLA} user list` to list users");
         return Err(Failure::NotFound(text));
     }
     if let Some(risk) = before.removal_risk().filter(|_| !args.allow_node_user) {
@@ -220,7 +221,7 @@ async fn remove(args: &RemoveArgs, cluster: &mut Cluster, out: &mut Out) -> Outc
     out.report(&json!({"user": user}), || {
         format!(
             "Removed user {}. Ottla closes its connections at their next request. Its ACLs are kept; see \
-             `ottla acl list {}`",
+             `{OTTLA} acl list {}`",
             escape(user),
             shell_word(user)
         )

@@ -19,6 +19,7 @@ pub(crate) use self::positions::{End, Start};
 use self::subscription::Resolved;
 pub(crate) use self::subscription::Subscription;
 use crate::client::admin::offsets::IsolationLevel;
+use crate::client::advice::OTTLA;
 use crate::client::consume::{FetchSettings, Sink, reset_offset};
 use crate::client::member::{Member, MemberSettings};
 use crate::client::{Cluster, TopicPartition, is_retriable};
@@ -223,7 +224,7 @@ impl<'a, S: Sink> Reader<'a, S> {
         match silent.or_else(|| pipeline.failing_partition().map(ToString::to_string)) {
             Some(source) if excess >= IDLE_GRACE + self.delivery.fetch_wait => {
                 Err(Failure::Unreachable(format!(
-                    "failed to fetch from {source}, so records may be missing; run `ottla cluster health`"
+                    "failed to fetch from {source}, so records may be missing; run `{OTTLA} cluster health`"
                 )))
             }
             silent => Ok(silent.is_none()),
@@ -406,7 +407,7 @@ impl<'a, S: Sink> Reader<'a, S> {
             self.delivery.start(starts);
         }
         let overdue = self.lookups.oldest().filter(|(_, age)| *age >= LOOKUP_OVERDUE).map(|(partition, _)| {
-            Failure::Unreachable(format!("the leader of {partition} has not returned its offsets; run `ottla doctor` to diagnose"))
+            Failure::Unreachable(format!("the leader of {partition} has not returned its offsets; run `{OTTLA} doctor` to diagnose"))
         });
         failure.or(overdue).map_or(Ok(()), Err)
     }

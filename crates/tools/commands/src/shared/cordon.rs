@@ -6,6 +6,7 @@ use super::messages::{say, warn};
 use super::requests::{alter_broker, probe, retry};
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
+use crate::client::advice::OTTLA;
 use crate::client::text::shell_word;
 use crate::failure::Outcome;
 use crate::io::output::Out;
@@ -31,9 +32,9 @@ pub(crate) async fn cordon(node: i32, cluster: &mut Cluster, out: &mut Out) -> O
     let before = own.find(|entry| entry.name == KEY).and_then(|entry| entry.value);
     let undo = match before.filter(|dirs| !["", "*"].contains(&dirs.as_str())) {
         Some(dirs) => {
-            format!("ottla config set broker {node} {}", shell_word(&format!("{KEY}={dirs}")))
+            format!("{OTTLA} config set broker {node} {}", shell_word(&format!("{KEY}={dirs}")))
         }
-        None => format!("ottla cluster uncordon {node}"),
+        None => format!("{OTTLA} cluster uncordon {node}"),
     };
     if alter_broker(cluster, node, &[AlterConfigOp::Set(KEY.into(), "*".into())]).await? {
         say(out, &format!("Cordoned broker {node}. To undo that, run `{undo}`."));

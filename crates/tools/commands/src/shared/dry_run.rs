@@ -5,6 +5,7 @@ use ottla_security::Operation;
 
 use super::messages::list;
 use crate::client::Cluster;
+use crate::client::advice::OTTLA;
 use crate::failure::{Failure, Outcome};
 
 pub(crate) async fn check_group(
@@ -33,6 +34,6 @@ pub(crate) async fn check_topics(
 fn denied(operation: Operation, resource: &str) -> Failure {
     Failure::Failed(format!(
         "the change would be denied: the user is not authorized to {operation:?} {resource}; \
-         `ottla acl why` explains the decision"
+         `{OTTLA} acl why` explains the decision"
     ))
 }

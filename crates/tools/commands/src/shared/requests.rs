@@ -5,6 +5,7 @@ use std::time::Duration;
 use ottla_protocol::ErrorCode;
 
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
+use crate::client::advice::OTTLA;
 use crate::client::{Address, Cluster, Target, is_retriable, retry_if};
 use crate::failure::{Failure, Outcome};
 
@@ -91,7 +92,7 @@ async fn within<T>(
     done.unwrap_or_else(|_| {
         cluster.disconnect();
         Err(Failure::Unreachable(format!(
-            "no response within {} ms; run `ottla cluster health` to check the brokers and the \
+            "no response within {} ms; run `{OTTLA} cluster health` to check the brokers and the \
              controller quorum",
             limit.as_millis()
         )))

@@ -11,7 +11,7 @@ use clap::builder::TypedValueParser;
 use clap::parser::ValueSource;
 
 use super::admin_listener::AdminTarget;
-use crate::client::text::shell_word;
+use crate::client::advice::{OTTLA, command_start};
 use crate::client::{Access, Target};
 use crate::failure::{Failure, Outcome, print_error};
 use crate::profiles::{Profiles, bootstrap_servers};
@@ -92,7 +92,9 @@ struct WithSource;
 
 impl Servers {
     pub(crate) fn select(&self) -> Outcome<Selection> {
-        self.client.select_with(self.brokers.as_ref())
+        let selection = self.client.select_with(self.brokers.as_ref())?;
+        OTTLA.select(&selection.options());
+        Ok(selection)
     }
 }
 
@@ -214,14 +216,17 @@ impl Selection {
 
     /// Returns a command for the user to paste, which selects this cluster whatever the default profile is by then.
     pub(crate) fn command(&self, words: &str) -> String {
+        format!("{} {words}", command_start(&self.options()))
+    }
+
+    fn options(&self) -> Vec<(&'static str, String)> {
         let mut options = Vec::from_iter(self.address.iter().map(|it| ("-b", it.clone())));
         match (&self.profile, &self.file) {
             (Some(name), _) => options.push(("--profile", name.clone())),
             (None, Some(file)) => options.push(("-C", file.display().to_string())),
             (None, None) => {}
         }
-        let options = options.iter().map(|(name, value)| format!(" {name} {}", shell_word(value)));
-        format!("ottla{} {words}", options.collect::<String>())
+        options
     }
 
     pub(crate) fn target(&self, timeout: Duration) -> Outcome<Target> {

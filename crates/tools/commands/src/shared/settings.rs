@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
+use crate::client::advice::OTTLA;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 
@@ -51,7 +52,7 @@ pub(crate) async fn check_known(
         let entries = cluster.describe_config(resource, false).await?;
         if !entries.iter().any(|entry| entry.name == *key) {
             return Err(Failure::NotFound(format!(
-                "{resource} has no setting {key}, so nothing was changed; run `ottla config list \
+                "{resource} has no setting {key}, so nothing was changed; run `{OTTLA} config list \
                  TYPE NAME --all` to list its settings"
             )));
         }

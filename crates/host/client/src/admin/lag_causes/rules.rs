@@ -8,6 +8,7 @@ use super::{LagCause, Observed, RecordPosition};
 use crate::admin::groups::{Group, GroupMember};
 use crate::admin::share_waiting::backoff_cause;
 use crate::admin::transactions::ActiveProducer;
+use crate::advice::OTTLA;
 use crate::time::show_duration;
 use crate::{TopicPartition, now_millis};
 
@@ -161,7 +162,7 @@ impl<'a> Diagnosis<'a> {
         partitions.retain(|one| awaits_dead_letters(one));
         summary("dead-letters", &partitions, |names| {
             format!(
-                "delivery in {names} waits until dead letters are written; run `ottla cluster health`"
+                "delivery in {names} waits until dead letters are written; run `{OTTLA} cluster health`"
             )
         })
     }
@@ -186,7 +187,7 @@ impl<'a> Diagnosis<'a> {
             cause(
                 "throttle",
                 format!(
-                    "a quota throttles {}; run `ottla quota list` to see the quotas",
+                    "a quota throttles {}; run `{OTTLA} quota list` to see the quotas",
                     name(member)
                 ),
             )
@@ -359,7 +360,7 @@ fn transaction(one: &Lagging<'_>) -> LagCause {
         return cause(
             "transaction",
             format!(
-                "an open transaction blocks read_committed consumers in {partition}; run `ottla txn list`"
+                "an open transaction blocks read_committed consumers in {partition}; run `{OTTLA} txn list`"
             ),
         );
     };
@@ -376,7 +377,7 @@ fn transaction(one: &Lagging<'_>) -> LagCause {
     };
     let end = if found.is_hanging() {
         format!(
-            "It is a hanging transaction that no coordinator will end; abort it with `ottla txn abort {arguments}`"
+            "It is a hanging transaction that no coordinator will end; abort it with `{OTTLA} txn abort {arguments}`"
         )
     } else {
         "Consumers with isolation.level=read_committed wait until it ends".to_owned()

@@ -241,13 +241,16 @@ fn a_dry_run_changes_no_setting_quota_user_or_acl() {
     run("quota set --user alice producer_byte_rate=1MiB");
     run("acl add alice read topic orders");
     run("config set topic orders segment.ms=1d");
-    let state = || ["quota list", "acl list", "user list", "config list topic orders"].map(run);
+    let state = || {
+        ["group list", "quota list", "acl list", "user list", "config list topic orders"].map(run)
+    };
     let before = state();
     for line in [
         "config set topic orders segment.ms=2d",
         "config unset topic orders segment.ms",
         "quota set --user bob producer_byte_rate=1MiB",
         "quota unset --user alice producer_byte_rate",
+        "group delete readers",
         "user add bob",
         "user remove alice",
         "acl add bob read topic orders",

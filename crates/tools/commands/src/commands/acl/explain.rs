@@ -12,6 +12,7 @@ use serde_json::json;
 use super::syntax::{self, ResourceArgs, parse_operations, principal};
 use crate::client::Cluster;
 use crate::client::admin::acls::ANY_FILTER;
+use crate::client::advice::OTTLA;
 use crate::client::text::{escape, shell_word};
 use crate::failure::Outcome;
 use crate::io::output::Out;
@@ -118,17 +119,17 @@ fn explain(ask: &Ask<'_>, decision: Decision<'_>, elsewhere: Option<&Acl>) -> St
             };
             format!(
                 "denied by the ACL \"{}\", which takes precedence over allow ACLs. To remove it, \
-                 run `ottla acl remove {principal} {denied} {kind}{}{literal}{host} --deny`",
+                 run `{OTTLA} acl remove {principal} {denied} {kind}{}{literal}{host} --deny`",
                 syntax::describe_acl(acl),
                 name.unwrap_or_default()
             )
         }
         Reason::SuperUser | Reason::NoMatch => {
-            format!("no ACL allows it. To add one, run `ottla acl add {missing}`")
+            format!("no ACL allows it. To add one, run `{OTTLA} acl add {missing}`")
         }
         Reason::NoRule => format!(
             "no ACL matches {what}, so access is denied unless the broker has \
-             allow.everyone.if.no.acl.found=true. To add one, run `ottla acl add {missing}`"
+             allow.everyone.if.no.acl.found=true. To add one, run `{OTTLA} acl add {missing}`"
         ),
     });
     if let Some(acl) = elsewhere {

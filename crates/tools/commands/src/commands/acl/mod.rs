@@ -10,6 +10,7 @@ use serde_json::json;
 use self::syntax::{AclRow, ResourceArgs, principal};
 use crate::client::Cluster;
 use crate::client::admin::acls::{ANY_FILTER, exact_filter};
+use crate::client::advice::OTTLA;
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::Out;
 use crate::shared::common::{Common, with_cluster};
@@ -218,7 +219,7 @@ async fn remove(acls: &[Acl], dry_run: bool, cluster: &mut Cluster, out: &mut Ou
     if gone.is_empty() {
         let rules: Vec<_> = acls.iter().map(syntax::describe_acl).collect();
         return Err(Failure::NotFound(format!(
-            "no matching ACL: {}; run `ottla acl list` to list ACLs",
+            "no matching ACL: {}; run `{OTTLA} acl list` to list ACLs",
             rules.join("; ")
         )));
     }
@@ -233,7 +234,7 @@ async fn remove_all(user: &str, execute: bool, cluster: &mut Cluster, out: &mut 
     let filter = Filter { principal: Some(user), ..ANY_FILTER };
     let found = cluster.describe_acls(&filter).await?;
     if found.is_empty() {
-        let text = format!("no ACLs found for {user}; run `ottla acl list` to list ACLs");
+        let text = format!("no ACLs found for {user}; run `{OTTLA} acl list` to list ACLs");
         return Err(Failure::NotFound(text));
     }
     if execute {

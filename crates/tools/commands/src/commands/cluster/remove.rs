@@ -4,6 +4,7 @@ use ottla_protocol::ErrorCode;
 
 use super::hidden_topics;
 use super::voters::{Member, Quorum};
+use crate::client::advice::OTTLA;
 use crate::client::{Cluster, topic_names};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
@@ -48,7 +49,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     if replicas > 0 {
         return Err(Failure::Failed(format!(
             "node {node} still has replicas of {replicas} partition(s); reassign them with \
-             `ottla cluster drain {node} --execute`"
+             `{OTTLA} cluster drain {node} --execute`"
         )));
     }
     if !args.allow_loss {
@@ -125,7 +126,7 @@ async fn unregister(node: i32, cluster: &mut Cluster) -> Outcome<bool> {
     if is_listed && !cordon::clear(node, cluster).await? {
         warn(&format!(
             "the controller listener did not accept this client, so a cordon of broker {node} \
-             remains; if you reuse the id, run `ottla cluster uncordon {node}` once it runs"
+             remains; if you reuse the id, run `{OTTLA} cluster uncordon {node}` once it runs"
         ));
     }
     // Brokers before Kafka 4.0 do not list fenced brokers, so only the controller can tell.

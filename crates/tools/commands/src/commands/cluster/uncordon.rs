@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::client::Cluster;
+use crate::client::advice::OTTLA;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::shared::cordon::{KEY, clear};
@@ -45,6 +46,6 @@ pub(super) async fn run(node: i32, cluster: &mut Cluster, out: &mut Out) -> Outc
         tokio::time::sleep(PAUSE).await;
     }
     out.report(&json!({"node": node, "cordoned": false}), || {
-        format!("Uncordoned broker {node}. Run `ottla cluster balance --execute` to fill it.")
+        format!("Uncordoned broker {node}. Run `{OTTLA} cluster balance --execute` to fill it.")
     })
 }

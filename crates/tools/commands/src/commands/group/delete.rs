@@ -9,6 +9,7 @@ use serde_json::json;
 use super::group_not_found;
 use crate::client::Cluster;
 use crate::client::admin::reset::TopicScope;
+use crate::client::advice::OTTLA;
 use crate::failure::{Failure, Outcome, check, failed};
 use crate::io::output::Out;
 use crate::shared::dry_run;
@@ -23,24 +24,30 @@ pub(crate) struct Args {
     /// Delete only the committed offsets of this topic or these partitions; may be repeated
     #[arg(short, long = "topic", value_name = "TOPIC[:0,1]")]
     topics: Vec<TopicScope>,
+    /// Check the deletion without making it
+    #[arg(long)]
+    dry_run: bool,
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let mut seen = BTreeSet::new();
     let groups = Vec::from_iter(args.groups.iter().filter(|group| seen.insert(*group)));
-    if groups.len() > 1 || !args.topics.is_empty() {
+    if args.dry_run || groups.len() > 1 || !args.topics.is_empty() {
         check_all(&groups, &args.topics, cluster).await?;
     }
+    let state = if args.dry_run { "kept" } else { "deleted" };
     let mut rows = Vec::new();
     let mut failures = Vec::new();
     for group in groups {
-        let done = if args.topics.is_empty() {
+        let done = if args.dry_run {
+            check_exists(group, cluster).await
+        } else if args.topics.is_empty() {
             cluster.delete_group(group).await
         } else {
             delete_offsets(cluster, group, &args.topics).await
         };
         match done {
-            Ok(()) => rows.push(json!({"group": group, "state": "deleted"})),
+            Ok(()) => rows.push(json!({"group": group, "state": state})),
             Err(failure) if failure.code() == Some(ErrorCode::GroupIdNotFound) => {
                 failures.push(group_not_found(group));
             }
@@ -49,6 +56,14 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     }
     let printed = if rows.is_empty() { Ok(()) } else { out.rows(&["group", "state"], rows) };
     first_failure(failures).and(printed)
+}
+
+async fn check_exists(id: &str, cluster: &mut Cluster) -> Outcome {
+    // Older brokers describe a missing group as dead.
+    if cluster.describe_any_group(id).await?.state == "Dead" {
+        return Err(group_not_found(id));
+    }
+    Ok(())
 }
 
 async fn check_all(groups: &[&String], scopes: &[TopicScope], cluster: &mut Cluster) -> Outcome {
@@ -61,7 +76,7 @@ async fn check_all(groups: &[&String], scopes: &[TopicScope], cluster: &mut Clus
         let named = cluster.resolve_scopes("", scopes).await?.into_iter();
         failures.extend(named.filter(|it| !existing.contains(it)).map(|missing| {
             Failure::NotFound(format!(
-                "partition {missing} does not exist; `ottla topic describe` lists the partitions"
+                "partition {missing} does not exist; `{OTTLA} topic describe` lists the partitions"
             ))
         }));
         failures.extend(dry_run::check_topics(cluster, &topics, Operation::Read).await.err());
@@ -90,7 +105,7 @@ async fn check_group(id: &str, topics: &[String], cluster: &mut Cluster) -> Outc
         None => return dry_run::check_group(cluster, id, Operation::Delete).await,
     };
     Err(failed(format_args!(
-        "group {id} {obstacle}; stop its members first; `ottla group describe` lists them"
+        "group {id} {obstacle}; stop its members first; `{OTTLA} group describe` lists them"
     )))
 }
 

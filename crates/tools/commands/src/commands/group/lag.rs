@@ -14,6 +14,7 @@ use crate::client::admin::lag::{GroupLag, PartitionLag};
 use crate::client::admin::lag_causes::{LagCause, Observed};
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::client::admin::share_deliveries::DeliveriesByPartition;
+use crate::client::advice::OTTLA;
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::{CLEAR_SCREEN, Format, Out, array, cell, table};
 use crate::runtime::until_signal;
@@ -220,7 +221,7 @@ pub(super) fn unknown_part(group: &str, lag: &GroupLag) -> Option<Failure> {
     named.extend((count > NAMED_MAX).then(|| format!("and {} more", count - NAMED_MAX)));
     (count > 0).then(|| {
         Failure::Failed(format!(
-            "the lag of group {group} is unknown in {count} partition(s): {}; run `ottla cluster \
+            "the lag of group {group} is unknown in {count} partition(s): {}; run `{OTTLA} cluster \
              health`",
             named.join(", ")
         ))

@@ -6,6 +6,7 @@ use std::time::Instant;
 use serde_json::json;
 
 use crate::client::admin::extents::Extents;
+use crate::client::advice::OTTLA;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::Outcome;
 use crate::io::output::Out;
@@ -99,7 +100,9 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     }
     out.rows(&["group", "type", "protocol", "state", "members", "lag"], rows)?;
     if unknown > 0 {
-        warn(&format!("warning: the lag of {unknown} group(s) is unknown; run `ottla group lag`"));
+        warn(&format!(
+            "warning: the lag of {unknown} group(s) is unknown; run `{OTTLA} group lag`"
+        ));
     }
     first_failure(listing.failures)
 }

@@ -8,6 +8,7 @@ mod position;
 mod queue;
 mod reset;
 
+use crate::client::advice::OTTLA;
 use crate::failure::{Failure, Outcome};
 use crate::shared::common::{Common, with_cluster};
 
@@ -46,5 +47,7 @@ pub(crate) fn run(args: GroupArgs) -> Outcome {
 }
 
 pub(crate) fn group_not_found(name: &str) -> Failure {
-    Failure::NotFound(format!("group {name} does not exist; run `ottla group list` to list groups"))
+    Failure::NotFound(format!(
+        "group {name} does not exist; run `{OTTLA} group list` to list groups"
+    ))
 }

@@ -8,6 +8,7 @@ use super::position::Position;
 use crate::client::Cluster;
 use crate::client::admin::reset::{OffsetReset, TopicScope};
 use crate::client::admin::validate;
+use crate::client::advice::OTTLA;
 use crate::failure::{Failure, Outcome, failed};
 use crate::io::offsets_file::{file_of, offsets_of};
 use crate::io::output::Out;
@@ -112,7 +113,7 @@ async fn check_inactive(id: &str, cluster: &mut Cluster) -> Outcome {
     match cluster.describe_any_group(id).await {
         Ok(group) if !group.members.is_empty() => Err(failed(format_args!(
             "cannot reset the offsets of {id}: the group has active members; stop them first; \
-             `ottla group describe` lists them"
+             `{OTTLA} group describe` lists them"
         ))),
         Err(failure) if failure.code() != Some(ErrorCode::GroupIdNotFound) => Err(failure),
         _ => Ok(()),

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use super::evidence::{Observer, Stop};
 use super::{members, mirror_topics};
 use crate::client::Cluster;
+use crate::client::advice::OTTLA;
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::Out;
 use crate::runtime::{block_on, until_signal};
@@ -129,7 +130,7 @@ async fn wait_until_back(args: &Args, observer: &Observer, is_broker: bool) -> O
 fn rollback(node: i32) -> String {
     format!(
         "Do not migrate another node. To roll back, stop the new software and start the previous one, \
-         for example with `ottla migrate node {node}` and the services in --stop and --start \
+         for example with `{OTTLA} migrate node {node}` and the services in --stop and --start \
          swapped"
     )
 }

@@ -15,6 +15,7 @@ use ottla_tiered::restore::{
 };
 
 use crate::client::admin::offsets::IsolationLevel;
+use crate::client::advice::OTTLA;
 use crate::client::consume::{Fetcher, Next, Sink};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, failed};
@@ -187,7 +188,7 @@ async fn fetch_digest(
             deadline = cluster.deadline();
         } else if Instant::now() >= deadline {
             return Err(failed(format_args!(
-                "timed out reading {partition} at offset {next}; run `ottla cluster health`"
+                "timed out reading {partition} at offset {next}; run `{OTTLA} cluster health`"
             )));
         }
     }

@@ -15,6 +15,7 @@ use ottla_tiered::metadata::{decode, encode, partition_for};
 use ottla_tiered::restore::Replay;
 
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
+use crate::client::advice::OTTLA;
 use crate::client::consume::{Fetcher, Next, Sink};
 use crate::client::produce::{Producer, ProducerConfig};
 use crate::client::{Cluster, TopicPartition};
@@ -60,7 +61,7 @@ impl MetadataTopic {
         let Some(partition) = &self.trimmed else { return Ok(()) };
         Err(failed(format_args!(
             "the first records of {partition} were deleted; delete that topic with `ottla kafka-topics \
-             --bootstrap-server HOST:PORT --delete --topic {TOPIC}`, and rebuild it with `ottla remote \
+             --bootstrap-server HOST:PORT --delete --topic {TOPIC}`, and rebuild it with `{OTTLA} remote \
              restore --all`"
         )))
     }
@@ -101,7 +102,7 @@ impl MetadataTopic {
                 deadline = cluster.deadline();
             } else if Instant::now() >= deadline {
                 return Err(failed(format_args!(
-                    "timed out reading {partition} at offset {next}; run `ottla cluster health`"
+                    "timed out reading {partition} at offset {next}; run `{OTTLA} cluster health`"
                 )));
             }
         }

@@ -14,6 +14,7 @@ mod verify;
 
 use std::time::{Duration, Instant};
 
+use crate::client::advice::OTTLA;
 use crate::client::{Cluster, is_retriable};
 use crate::failure::{Outcome, failed};
 use crate::io::output::Out;
@@ -87,7 +88,7 @@ async fn wait_for(
             Ok(Some(_)) if Instant::now() < deadline => {}
             Ok(Some(what)) => {
                 return Err(failed(format_args!(
-                    "timed out: {what}; run `ottla cluster health`, or raise --timeout-ms"
+                    "timed out: {what}; run `{OTTLA} cluster health`, or raise --timeout-ms"
                 )));
             }
             Err(failure)

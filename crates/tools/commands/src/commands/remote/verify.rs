@@ -13,6 +13,7 @@ use super::compare::Comparer;
 use super::metadata::MetadataTopic;
 use super::served::{self, Defects};
 use super::target::{Brokers, LiveTopic};
+use crate::client::advice::OTTLA;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Out, show_bytes, table};
@@ -243,7 +244,7 @@ async fn check_unserved(
             &TopicPartition::new(&*first.topic, *index),
             segments.len(),
             defects.into_values().flatten().collect(),
-            vec!["no tiered partition serves these segments; see `ottla remote strays`".to_owned()],
+            vec![format!("no tiered partition serves these segments; see `{OTTLA} remote strays`")],
         ));
     }
     Ok(reports)
@@ -299,7 +300,10 @@ async fn check_partition(
     }
     problems.extend(live.served().filter_map(|it| defects.remove(&it.id)).flatten());
     problems.extend(live.unnamed_offsets().iter().map(|it| {
-        format!("the cluster knows no segment for {it}; run `ottla remote restore {}`", topic.name)
+        format!(
+            "the cluster knows no segment for {it}; run `{OTTLA} remote restore {}`",
+            topic.name
+        )
     }));
     Ok(PartitionReport::new(&name, live.served().count(), problems, live.forgotten().1.notes))
 }

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::client::admin::extents::Extent;
 use crate::client::admin::plan::Change;
+use crate::client::advice::OTTLA;
 use crate::client::{Cluster, topic_names, topic_not_found};
 use crate::failure::{Failure, Outcome, check, failed};
 use crate::io::output::Out;
@@ -184,7 +185,7 @@ async fn check_restores(mut topics: Vec<String>, cluster: &mut Cluster) -> Outco
     {
         Some((topic, _)) => Err(failed(format_args!(
             "the deletion would be rejected: the restore of topic {topic} is unfinished; repeat \
-             `ottla remote restore`, or first delete the topic's setting {}",
+             `{OTTLA} remote restore`, or first delete the topic's setting {}",
             RestoreState::KEY
         ))),
         None => Ok(()),

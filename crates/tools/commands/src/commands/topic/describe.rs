@@ -9,6 +9,7 @@ use super::moves::Moves;
 use super::tiering::{self, Sizes};
 use crate::client::admin::configs::{ConfigResource, ConfigType};
 use crate::client::admin::offsets::OffsetSpec;
+use crate::client::advice::OTTLA;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::Outcome;
 use crate::io::output::{Out, array, cell, table};
@@ -55,7 +56,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     out.report_each(&described, text)?;
     let Some(first) = offline.first() else { return Ok(()) };
     Err(crate::failed(format!(
-        "the offsets of {} partition(s) without a leader, such as {first}, are unknown; run `ottla \
+        "the offsets of {} partition(s) without a leader, such as {first}, are unknown; run `{OTTLA} \
          cluster health`",
         offline.len()
     )))

@@ -6,6 +6,7 @@ use ottla_security::Operation;
 use crate::client::Cluster;
 use crate::client::admin::configs::ConfigResource;
 use crate::client::admin::topics::NewTopic;
+use crate::client::advice::OTTLA;
 use crate::failure::Outcome;
 use crate::shared::messages::warn;
 use crate::shared::optional;
@@ -34,7 +35,7 @@ pub(super) async fn warn_of(topics: &[&NewTopic<'_>], cluster: &mut Cluster) {
         }
         if !found.is_empty() {
             warn(&format!(
-                "warning: topic {name} has {}; change that with `ottla topic alter` or `ottla topic replicas`",
+                "warning: topic {name} has {}; change that with `{OTTLA} topic alter` or `{OTTLA} topic replicas`",
                 found.join(", ")
             ));
         }

@@ -13,6 +13,7 @@ use serde_json::json;
 
 use self::expiry::ExpiryCheck;
 use super::properties::PropertyArgs;
+use crate::client::advice::OTTLA;
 use crate::client::produce::Producer;
 use crate::client::{Cluster, TopicPartition};
 use crate::client_properties::Client;
@@ -147,7 +148,7 @@ pub(crate) async fn run(
     let topic =
         cluster.topic_without_waiting(&args.topic).await.map_err(|failure| match failure {
             Failure::NotFound(_) => Failure::NotFound(format!(
-                "topic {0} does not exist; create it with `ottla topic create {1}`, or run `ottla \
+                "topic {0} does not exist; create it with `{OTTLA} topic create {1}`, or run `{OTTLA} \
              topic list` to list topics",
                 args.topic,
                 crate::client::text::shell_word(&args.topic)

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource, ConfigType};
+use crate::client::advice::OTTLA;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out};
 use crate::io::progress::Progress;
@@ -128,7 +129,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     }
     if !down.is_empty() {
         warn(&format!(
-            "broker {} is down and keeps its replicas; if it will not return, drain it with `ottla \
+            "broker {} is down and keeps its replicas; if it will not return, drain it with `{OTTLA} \
              cluster drain`",
             list(&down)
         ));
@@ -239,7 +240,7 @@ async fn in_sync(
         if started.elapsed() >= timeout {
             progress.finish();
             return Err(Failure::Failed(format!(
-                "{} of {all} replicas are not in sync yet. Replication continues; run `ottla \
+                "{} of {all} replicas are not in sync yet. Replication continues; run `{OTTLA} \
                  cluster health` to see the progress, or repeat this command to keep waiting",
                 all - done
             )));

@@ -12,6 +12,7 @@ use ottla_health::{ClusterState, StopImpact, restart, stop_impact};
 use self::joining::JoinWatch;
 use self::snapshot::Snapshot;
 use super::requests::is_transient;
+use crate::client::advice::OTTLA;
 use crate::client::{Cluster, Target};
 use crate::failure::{Failure, Outcome};
 
@@ -77,14 +78,16 @@ impl Until {
     fn timeout_message(self) -> String {
         match self {
             Self::Healthy => {
-                "the cluster is unhealthy; run `ottla cluster health` for details".to_owned()
+                format!("the cluster is unhealthy; run `{OTTLA} cluster health` for details")
             }
             Self::SafeToStop(node) => format!(
-                "node {node} is not safe to stop; run `ottla cluster health --node {node}` for \
+                "node {node} is not safe to stop; run `{OTTLA} cluster health --node {node}` for \
                  details"
             ),
             Self::CaughtUp(node) => {
-                format!("node {node} has not caught up yet; run `ottla cluster health` for details")
+                format!(
+                    "node {node} has not caught up yet; run `{OTTLA} cluster health` for details"
+                )
             }
         }
     }

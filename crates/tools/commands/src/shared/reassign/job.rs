@@ -9,6 +9,7 @@ use super::Options;
 use super::survey::{View, target, topics_of};
 use crate::client::TopicPartition;
 use crate::client::admin::reassignments::Assignment;
+use crate::client::advice::OTTLA;
 use crate::failure::{Failure, Outcome};
 use crate::shared::messages::{list, warn};
 
@@ -290,7 +291,7 @@ impl Review {
         for (id, count) in replicas {
             let text = format!(
                 "broker {id} is down, and its {count} replica(s) stay on it; if it will not return, \
-                 run `ottla cluster drain {id} --execute`"
+                 run `{OTTLA} cluster drain {id} --execute`"
             );
             self.warnings
                 .push(Warning { kind: WarningKind::DeadBroker { id, replicas: count }, text });
@@ -325,14 +326,14 @@ impl Reason {
             ),
             Self::WaitsFor(id) => format!(
                 "the reassignment cannot complete while broker {id} is down; start it, or include \
-                 it in `ottla cluster drain`"
+                 it in `{OTTLA} cluster drain`"
             ),
             Self::RackOf(id) => {
                 let (state, remedy) = match layout.state(id) {
                     BrokerState::Down => ("is down", "start it".to_owned()),
                     BrokerState::Cordoned => (
                         "is cordoned or has no online log directory",
-                        format!("run `ottla cluster uncordon {id}`"),
+                        format!("run `{OTTLA} cluster uncordon {id}`"),
                     ),
                     BrokerState::Available => {
                         ("lacks disk space or is out of sync", "free space or wait".to_owned())
@@ -352,7 +353,7 @@ impl Reason {
                  `ottla kafka-leader-election --election-type unclean` or by deleting the topic"
             ),
             Self::Planner(obstacle @ Obstacle::MinIsr { remaining, .. }) => format!(
-                "{obstacle}; wait for the replicas to catch up, run `ottla topic alter TOPIC -c \
+                "{obstacle}; wait for the replicas to catch up, run `{OTTLA} topic alter TOPIC -c \
                  min.insync.replicas={remaining}` first, or add --allow-below-min-isr"
             ),
             Self::Planner(obstacle) => format!("{obstacle}; add, start or uncordon a broker"),

@@ -19,6 +19,7 @@ use crate::client::Cluster;
 use crate::client::admin::configs::{
     AlterConfigOp, ConfigResource, ConfigType, DescribeConfigsOptions,
 };
+use crate::client::advice::OTTLA;
 use crate::failure::{Failure, Outcome, check};
 use crate::io::output::Out;
 use crate::shared::messages::{say, warn};
@@ -101,7 +102,7 @@ impl Journal {
             let undo = Undo::from_json(&record).ok_or_else(|| {
                 Failure::Failed(format!(
                     "failed to parse the saved state of an earlier reassignment; check the \
-                     throttles, then run `ottla config unset broker default {key}`"
+                     throttles, then run `{OTTLA} config unset broker default {key}`"
                 ))
             })?;
             self.undo.merge(undo);

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::survey::{Status, log_dirs, target};
 use crate::client::admin::log_dirs::logs_in;
+use crate::client::advice::OTTLA;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::Outcome;
 use crate::io::output::show_bytes;
@@ -101,7 +102,7 @@ impl Progress {
     pub(super) fn explain(&self, sample: &Sample, rate: Option<i64>) -> String {
         let left = show_bytes(sample.remaining_bytes);
         match (&sample.fault, rate) {
-            (Some(fault), _) => format!("{fault}; run `ottla cluster health` for details"),
+            (Some(fault), _) => format!("{fault}; run `{OTTLA} cluster health` for details"),
             (None, Some(rate)) if self.is_outpaced(sample) => format!(
                 "{left} remain, and producers write faster than the throttle of {rate} bytes/s lets \
                  the new replicas copy; use a higher --rate"

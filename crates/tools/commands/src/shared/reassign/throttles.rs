@@ -12,6 +12,7 @@ use super::undo::AddedEntries;
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource, DescribeConfigsOptions};
 use crate::client::admin::throttles::{ListEdit, RATE_KEYS, REPLICA_KEYS};
+use crate::client::advice::OTTLA;
 use crate::client::text::shell_word;
 use crate::failure::{Outcome, check};
 use crate::shared::cordon::DYNAMIC_BROKER_CONFIG;
@@ -250,9 +251,9 @@ async fn own_rates(cluster: &mut Cluster, broker: i32) -> Outcome<OwnRates> {
 fn announce(resource: &str, keys: [&str; 2], before: &[Option<String>; 2]) {
     let command = |(key, value): (&str, &Option<String>)| match value {
         Some(value) => {
-            format!("ottla config set {resource} {}", shell_word(&format!("{key}={value}")))
+            format!("{OTTLA} config set {resource} {}", shell_word(&format!("{key}={value}")))
         }
-        None => format!("ottla config unset {resource} {key}"),
+        None => format!("{OTTLA} config unset {resource} {key}"),
     };
     let commands: Vec<_> = keys.into_iter().zip(before).map(command).collect();
     warn(&format!("to restore {resource} by hand: {}", commands.join("; ")));

@@ -16,6 +16,7 @@ use super::connection::{RegistryArgs, call};
 use super::file::split_version;
 use super::plain::{SubjectCheck, has_plain_value, has_value_subject};
 use super::unframed::UnframedArgs;
+use crate::client::advice::OTTLA;
 use crate::client::filter::Part;
 use crate::client::{Target, TopicPartition};
 use crate::failure::{Failure, Outcome, failed, print_error};
@@ -150,7 +151,7 @@ fn why_unknown(client: &Client, subject: &str, version: Option<i32>) -> Option<S
     let path = format!("subjects/{}/versions/{version}", encode_subject(subject));
     match call(client, "GET", &path, &serde_json::Value::Null) {
         Err(Failure::NotFound(why)) => {
-            Some(format!("{}; run `ottla schema list`", why.trim_end_matches('.')))
+            Some(format!("{}; run `{OTTLA} schema list`", why.trim_end_matches('.')))
         }
         Err(Failure::Access(why)) => Some(why),
         _ => None,

@@ -10,6 +10,7 @@ use ottla_health::{
 use serde_json::{Value, json};
 
 use super::{findings, versions};
+use crate::client::advice::OTTLA;
 use crate::client::text::escape;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Out, show_bytes, table};
@@ -84,7 +85,7 @@ fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
         let mut text =
             format!("{brokers} broker(s), {topics} topic(s), {partitions} partition(s)\n");
         if let count @ 1.. = snapshot.mirror_topics {
-            text.push_str(&format!("{count} mirror topic(s); see `ottla mirror status`\n"));
+            text.push_str(&format!("{count} mirror topic(s); see `{OTTLA} mirror status`\n"));
         }
         text.push_str(&findings::text(&assessment));
         text.push_str(&versions::text(&snapshot.versions, cluster.nodes.keys().copied()));

@@ -14,6 +14,7 @@ use super::report::TopicReport;
 use super::topics::Definition;
 use super::{Restore, groups, history, ownership, settings};
 use crate::client::Cluster;
+use crate::client::advice::OTTLA;
 use crate::client::text::shell_word;
 use crate::failure::{Failure, Outcome};
 use crate::shared::store::PARTITIONS_MAX;
@@ -119,7 +120,7 @@ impl<'a> Plan<'a> {
                 )
             }));
             report.notes.extend(restore.args.fence_running_cluster.is_some().then(|| {
-                format!("topic {name}: segments that a running owner uploads during this command stay unattached; `ottla remote verify` names them")
+                format!("topic {name}: segments that a running owner uploads during this command stay unattached; `{OTTLA} remote verify` names them")
             }));
         }
         report.notes.extend(self.describe_expiry(restore));

@@ -6,6 +6,7 @@ use super::super::served;
 use super::super::target::LiveTopic;
 use super::report::{PartitionReport, Problem, State, TopicReport};
 use super::{Args, Restore, history, ownership, topics, undo};
+use crate::client::advice::OTTLA;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::Outcome;
 use crate::shared::store::bucket::pinned_prefix;
@@ -92,12 +93,12 @@ pub(super) async fn run(
 fn report_ignored_options(args: &Args, topic: &LiveTopic, report: &mut TopicReport) {
     if let Some(wanted) = args.partitions.filter(|count| *count != topic.partitions) {
         report.problems.push(Problem::Other(format!(
-            "topic {} already has {} partition(s), not {wanted}; add partitions with `ottla topic alter`",
+            "topic {} already has {} partition(s), not {wanted}; add partitions with `{OTTLA} topic alter`",
             topic.name, topic.partitions
         )));
     }
     if args.replication_factor.is_some() || !args.topic_configs.is_empty() {
-        report.notes.push(format!("topic {} exists, so --replication-factor and --topic-config do not apply; use `ottla topic alter`", topic.name));
+        report.notes.push(format!("topic {} exists, so --replication-factor and --topic-config do not apply; use `{OTTLA} topic alter`", topic.name));
     }
 }
 

@@ -11,6 +11,7 @@ use super::Args;
 use super::history::Choice;
 use super::report::{Problem, Report};
 use crate::client::Cluster;
+use crate::client::advice::OTTLA;
 use crate::failure::{Failure, Outcome, failed};
 use crate::shared::messages::list;
 use crate::shared::store::bucket::Bucket;
@@ -133,7 +134,7 @@ pub(super) fn topics<'a>(
             [first, ..] => {
                 let ids: Vec<_> = chosen.iter().map(|topic| topic.id.to_string()).collect();
                 report.problems.push(Problem::Other(format!(
-                    "topic {} has the ids {}; compare them with `ottla remote list`, and choose one with --topic-id",
+                    "topic {} has the ids {}; compare them with `{OTTLA} remote list`, and choose one with --topic-id",
                     first.name,
                     ids.join(", ")
                 )));
@@ -216,7 +217,7 @@ fn check_found(args: &Args, bucket: &Bucket, topics: &[TopicRecord<'_>]) -> Outc
         return Ok(());
     };
     Err(Failure::NotFound(format!(
-        "{} has no {missing}; check the key prefix with `ottla remote list`",
+        "{} has no {missing}; check the key prefix with `{OTTLA} remote list`",
         bucket.location()
     )))
 }

@@ -16,6 +16,7 @@ use super::metadata::MetadataTopic;
 use super::target::Brokers;
 use super::wait_for;
 use crate::client::Cluster;
+use crate::client::advice::OTTLA;
 use crate::failure::{Failure, Outcome, failed};
 use crate::io::output::{Out, show_bytes};
 use crate::shared::problems::require_none;
@@ -53,7 +54,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let mut topic_ids: BTreeSet<_> = known.chain(bucket.inventory.topics.keys()).copied().collect();
     if let Some(id) = args.delete.iter().find(|id| !topic_ids.contains(id)) {
         return Err(Failure::NotFound(format!(
-            "topic id {id} has no segments; run `ottla remote strays` to see the ids"
+            "topic id {id} has no segments; run `{OTTLA} remote strays` to see the ids"
         )));
     }
     if !args.delete.is_empty() {
@@ -107,7 +108,7 @@ fn check_evidence(bucket: &Bucket, brokers: &Brokers, metadata: &MetadataTopic) 
     }
     if !metadata.exists() {
         return Err(failed(format_args!(
-            "nothing was deleted: {REMOTE_LOG_METADATA_TOPIC} is missing; rebuild it with `ottla remote restore --all`"
+            "nothing was deleted: {REMOTE_LOG_METADATA_TOPIC} is missing; rebuild it with `{OTTLA} remote restore --all`"
         )));
     }
     metadata.check_complete()

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ottla_server::OfflineRegistry;
 
+use crate::client::advice::OTTLA;
 use crate::commands::schema::inventory::{
     GLOBAL, Inventory, LEVEL, Object, Slot, Version, context_of, describe_field, describe_scope,
     is_context, is_same,
@@ -270,7 +271,7 @@ impl<'a> Plan<'a> {
             let is_closed = is_read_only(current) || (current == Some(IMPORT) && is_context(scope));
             if is_closed && !is_read_only(wanted) {
                 self.warnings.push(format!(
-                    "{} keeps the mode {}; `ottla schema mode` changes that",
+                    "{} keeps the mode {}; `{OTTLA} schema mode` changes that",
                     describe_scope(scope),
                     current.unwrap_or_default()
                 ));
@@ -280,7 +281,7 @@ impl<'a> Plan<'a> {
                 self.change_setting(Step::Mode(scope, wanted));
             } else if is_read_only(wanted) && is_context(scope) {
                 self.warnings.push(format!(
-                    "{} is read-only, as at the source; `ottla schema mode` changes that",
+                    "{} is read-only, as at the source; `{OTTLA} schema mode` changes that",
                     describe_scope(scope)
                 ));
             }

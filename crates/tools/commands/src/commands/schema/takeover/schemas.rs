@@ -7,6 +7,7 @@ use ottla_server::OfflineRegistry;
 use serde_json::Value;
 
 use super::{Check, Pair};
+use crate::client::advice::OTTLA;
 use crate::commands::schema::inventory::{Inventory, Slot, Version, context_of, is_same};
 use crate::commands::schema::path;
 use crate::commands::schema::rest::{Rest, parse_deadline};
@@ -125,7 +126,7 @@ impl<'a> Pair<'a> {
                         if context.is_empty() { String::new() } else { format!(" {context}") };
                     check.differs(
                         format!("a schema like {slot} would be rejected as {role}: {}", new.message()),
-                        &format!("if the version parses, run `ottla schema config{scope} --validate-new-schemas false` after the switch"),
+                        &format!("if the version parses, run `{OTTLA} schema config{scope} --validate-new-schemas false` after the switch"),
                     );
                     break;
                 }

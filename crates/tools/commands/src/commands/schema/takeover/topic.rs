@@ -9,6 +9,7 @@ use super::Check;
 use super::server::TOPIC;
 use crate::client::admin::configs::{ConfigResource, ConfigType};
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
+use crate::client::advice::OTTLA;
 use crate::client::consume::{Fetcher, Next, Sink};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Outcome, failed};
@@ -29,7 +30,7 @@ pub(super) async fn check(cluster: &mut Cluster, name: &str) -> Outcome<Check> {
         Err(failure) if failure.is_not_found() => {
             check.differs(
                 format!("topic {name} does not exist"),
-                &format!("set {TOPIC} to the old registry's topic, or use `ottla schema import`"),
+                &format!("set {TOPIC} to the old registry's topic, or use `{OTTLA} schema import`"),
             );
             return Ok(check);
         }
@@ -71,7 +72,7 @@ pub(super) async fn check(cluster: &mut Cluster, name: &str) -> Outcome<Check> {
             let verb = if is_own { "has" } else { "inherits" };
             check.differs(
                 format!("{name} {verb} {key}={value}, so it can lose schemas"),
-                &format!("run `ottla config set topic {name} {key}={wanted}`"),
+                &format!("run `{OTTLA} config set topic {name} {key}={wanted}`"),
             );
         }
     }
@@ -101,7 +102,7 @@ pub(super) async fn replay(
             progressed = Instant::now();
         } else if progressed.elapsed() > cluster.target.timeout {
             return Err(failed(format!(
-                "timed out reading {name} at offset {before}; run `ottla cluster health`"
+                "timed out reading {name} at offset {before}; run `{OTTLA} cluster health`"
             )));
         }
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{Args, Isolation, position};
 use crate::client::Cluster;
 use crate::client::admin::offsets::IsolationLevel;
+use crate::client::advice::OTTLA;
 use crate::commands::topic::properties::{PropertyArgs, agreed};
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::consume::{ConsumerSettings, ReadOptions, Start, Stop, Subscription};
@@ -94,7 +95,7 @@ pub(super) async fn check_start(
     if count > 0 {
         print_error(format_args!(
             "ottla: warning: the start position has no effect on {count} partition(s) in which group \
-             {group} has committed offsets; to change those, run `ottla group reset`"
+             {group} has committed offsets; to change those, run `{OTTLA} group reset`"
         ));
     }
     Ok(())

@@ -4,6 +4,7 @@ use ottla_protocol::ids::Timestamp;
 use ottla_security::Operation;
 
 use crate::client::Cluster;
+use crate::client::advice::OTTLA;
 use crate::failure::{Outcome, print_error};
 use crate::shared::optional;
 use crate::time::{now_millis, show_millis};
@@ -37,7 +38,7 @@ impl ExpiryCheck {
             *self = Self::Done;
             print_error(format_args!(
                 "ottla: warning: the timestamp {} is older than the retention of {topic}, so the broker may delete the \
-                 record at once; omit the timestamps, or replay dead letters with `ottla topic redrive`",
+                 record at once; omit the timestamps, or replay dead letters with `{OTTLA} topic redrive`",
                 show_millis(millis)
             ));
         }

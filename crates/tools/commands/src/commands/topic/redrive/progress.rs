@@ -10,6 +10,7 @@ use super::Args;
 use super::written::Written;
 use crate::client::admin::groups::CommittedOffset;
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
+use crate::client::advice::OTTLA;
 use crate::client::consume::RangeReader;
 use crate::client::text::shell_word;
 use crate::client::{Cluster, TopicPartition};
@@ -66,7 +67,7 @@ impl Progress {
             if next > end {
                 return Err(failed(format_args!(
                     "the progress in {partition} is at offset {next}, beyond its end offset {end}; move it back with \
-                     `ottla group reset {}`",
+                     `{OTTLA} group reset {}`",
                     shell_word(&group)
                 )));
             }
@@ -76,7 +77,7 @@ impl Progress {
             {
                 warn(&format!(
                     "warning: this run ends at offset {end} of {partition}, where an open transaction \
-                     holds back {hidden} offset(s); run `ottla txn list`"
+                     holds back {hidden} offset(s); run `{OTTLA} txn list`"
                 ));
                 unstable += hidden;
             }

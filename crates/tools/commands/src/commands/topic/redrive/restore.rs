@@ -8,6 +8,7 @@ use ottla_protocol::records::{EndTxnMarker, Record};
 
 use super::letter::{self, Origin, Writer};
 use super::originals::Original;
+use crate::client::advice::OTTLA;
 use crate::client::fetched::Visibility;
 
 /// How far an original's timestamp may be ahead of its dead letter's. A producer's fast clock looks like a recreated topic;
@@ -118,7 +119,7 @@ impl Case<'_> {
                     )),
                     Visibility::Unstable => Verdict::Blocked(format!(
                         "its original at {place} belongs to a transaction that may still be aborted; wait until the \
-                     transactions in `ottla txn list` have ended"
+                     transactions in `{OTTLA} txn list` have ended"
                     )),
                 }
             }
