@@ -145,7 +145,7 @@ def test_absent_first_segments_near_the_retention_limit_are_unknown():
 
 def test_a_restored_node_names_the_later_records_and_delays_only_existing_ones():
     with source("nightly") as (node, store, topic):
-        write_singly(Topic([node], "brief", {"remote.storage.enable": "false", "retention.ms": 3_600_000}), 1)
+        Topic([node], "brief", {"remote.storage.enable": "false", "retention.ms": 3_600_000}).write(1)
         storage(node, "backup", "--to", backup := node.directory / "backup")
         write_singly(topic, 20)
         node.kill()
