@@ -177,6 +177,7 @@ def test_a_restored_node_names_the_later_records_and_delays_only_existing_ones()
 def test_a_suspension_hides_no_longer_retention_of_the_catalog():
     with source("raised") as (node, store, topic):
         topic.alter("retention.ms=7200000")
+        rounds.await_catalog_update(node)
         storage(node, "backup", "--to", backup := node.directory / "backup")
         topic.alter("retention.ms=-1")
         rounds.await_catalog_update(node)
