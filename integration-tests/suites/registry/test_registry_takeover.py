@@ -172,7 +172,8 @@ def test_the_check_names_each_difference_and_its_setting() -> None:
         server = ["rival.groups=old", "compatibility.level=FULL", "response.format=legacy",
                   "cors.allowed.origins=https://a.test,https://b.test"]
         before, flags = log(broker), ["--origin", "https://b.test"]
-        assert [row["advice"] for row in failures(*flags)] == [f"run `ottla config set topic _schemas {it}`" for it in topic] + [
+        command = f"ottla -b {broker.address} config set topic _schemas"
+        assert [row["advice"] for row in failures(*flags)] == [f"run `{command} {it}`" for it in topic] + [
             f"set {SETTING}{it}" for it in server
         ]
         broker.cli("config", "set", "topic", "_schemas", *topic)
