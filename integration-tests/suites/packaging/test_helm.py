@@ -169,7 +169,7 @@ def test_a_failed_upgrade_from_a_chart_without_a_record_is_not_undone(staged: St
     assert not staged.rejection(NEXT_IMAGE, "--set=brokers.priorityClassName=a"), "a value may be the default of a newer chart"
 
 
-def test_bootstrapping_ends_once_an_upgrade_has_seen_a_ready_controller(staged: StagedRelease) -> None:
+def test_bootstrapping_ends_once_an_upgrade_has_seen_a_ready_broker(staged: StagedRelease) -> None:
     staged.install()
     staged.cluster.until("the claims", lambda: len(staged.cluster.api.read("persistentvolumeclaims", staged.namespace)) == 3)
     staged.upgrade()

@@ -154,7 +154,7 @@ def test_a_restored_node_names_the_later_records_and_delays_only_existing_ones()
         assert "--accept-unknown store" in storage(node, *restore, "--set", f"{PREFIX}=mistyped/", code=1)
         report = storage(node, *restore)
         assert "ledger-0: the store has the offsets 45 to 59" in report
-        assert f"ottla -b {node.address} topic alter -c retention.ms=3600000 -- brief" in report
+        assert f"ottla -b {node.address} topic alter --resume-retention -- brief" in report
         node.start()
         write_singly(topic, 10)
         options, name = re.search(r"`ottla -b \S+ remote restore (.*) --config FILE -- (\S+)`", report).groups()
@@ -184,7 +184,7 @@ def test_a_suspension_hides_no_longer_retention_of_the_catalog():
         node.kill()
         shutil.rmtree(node.data)
         report = storage(node, "restore", "--from", backup, "--take-over-remote-storage")
-        assert "topic alter -c retention.ms=7200000 -- ledger" in report
+        assert "topic alter --resume-retention -- ledger" in report
         node.start()
         until("the health issue", lambda: "ottla config set topic ledger retention.ms=-1" in node_health.page(node, "/readyz"))
 

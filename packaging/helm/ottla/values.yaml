@@ -60,7 +60,7 @@ controllers:
   # 1, 3 or 5. Fixed.
   replicas: 3
   # Whether controllers on empty volumes may create the cluster. With 3 or 5 controllers, set it to false after the first start;
-  # that restarts no pod. null: true, until a `helm upgrade` finds a ready controller.
+  # that restarts no pod. null: true, until a `helm upgrade` finds a ready broker.
   bootstrap: null
   # `static` exists for clusters created from docker/kubernetes.yaml. Fixed.
   quorum: dynamic

@@ -26,8 +26,8 @@
 
 {{/*
 Not empty if controllers on empty volumes may create the cluster. Unless controllers.bootstrap decides, that ends for good once an
-upgrade finds a ready controller. Claims prove nothing, because they exist before the cluster does. Nor do the pods that an
-installation finds, which belong to an uninstalled release.
+upgrade finds a ready broker. Claims prove nothing, because they exist before the cluster does. Nor does a dedicated controller, which
+gets ready without a quorum, or a pod that an installation finds, which belongs to an uninstalled release.
 */}}
 {{- define "ottla.bootstraps" -}}
 {{- $controllers := .Values.controllers -}}
@@ -39,9 +39,8 @@ installation finds, which belong to an uninstalled release.
 {{- $bootstraps = false -}}
 {{- else if .Release.IsUpgrade -}}
 {{- $sets := include "ottla.sets" . | fromYaml -}}
-{{- $pods := include "ottla.podStates" (dict "root" . "set" ($sets.controllers | default $sets.brokers)) | fromJson -}}
-{{- range include "ottla.voters" . | fromYamlArray -}}
-{{- $bootstraps = and $bootstraps (not (dig .pod "isReady" false $pods)) -}}
+{{- range include "ottla.podStates" (dict "root" . "set" $sets.brokers) | fromJson -}}
+{{- $bootstraps = and $bootstraps (not .isReady) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -105,6 +105,11 @@ fn a_topic_restore_suspends_retention_until_the_printed_command_resumes_it() {
     assert_eq!(["expired", "inheriting"].map(|topic| count(&destination, topic)), [1, 1]);
     let reminder = "expired (set retention.ms=500), inheriting (unset retention.ms), soon (set";
     until("the health warning", || health(&destination).contains(reminder));
+    let again = format!("{} -b {}", work.join("again").display(), destination.address);
+    ok(&format!("topic backup inheriting --to {again}"));
+    ok(&format!("topic restore --as second --from {again}"));
+    ok(&format!("topic alter second --resume-retention -b {}", destination.address));
+    assert_eq!(settings(&destination, "second"), json!({"retention.ms": "604800000"}));
 
     resume(&report);
     until("the records expire", || {
@@ -146,12 +151,15 @@ fn a_node_restore_suspends_retention_and_so_does_the_recovery_of_a_snapshot() {
         format!("PLAINTEXT://127.0.0.1:{},CONTROLLER://127.0.0.1:{}", ports[0], ports[1]);
     let node = format!("--data-dir {} --set listeners={listeners}", data.display());
     let report = json(&format!("storage restore --from {backup} {node}"));
-    assert_eq!(suspended(&report), ["expired", "inheriting"]);
+    assert_eq!(suspended(&report), ["expired", "inheriting", "young"], "no file gives the default");
     assert_eq!(report["skipped_schema_id"], Value::Null);
     let restored = start(&data, &[("listeners", &listeners)]);
     await_retention(&restored);
     assert_eq!(["expired", "inheriting"].map(|topic| count(&restored, topic)), [1, 1]);
     assert!(health(&restored).contains("retention-suspended"), "{}", health(&restored));
+    let original =
+        ottla(&["topic", "alter", "expired", "--resume-retention", "-b", &source.address]);
+    assert!(original.code == 1 && original.err.contains("is not suspended"), "{}", original.err);
     resume(&report);
     until("the records expire", || {
         count(&restored, "expired") + count(&restored, "inheriting") == 0

@@ -23,6 +23,9 @@ pub(crate) struct LapsingConsent {
 }
 
 impl Consent {
+    /// For an option that itself names the loss.
+    pub(crate) const GIVEN: Self = Self { allow_loss: true };
+
     /// Fails if the changes have an unnamed loss without consent. Otherwise it prints what is lost.
     pub(crate) async fn check(self, cluster: &Cluster, changes: &[Change<'_>]) -> Outcome {
         self.check_with(&LapsingConsent::default(), cluster, changes).await

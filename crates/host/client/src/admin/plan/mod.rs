@@ -116,6 +116,12 @@ impl Cluster {
         }
     }
 
+    /// The `retention.ms` of topics without their own; `None` if the user may not read it, or no broker responds.
+    pub async fn default_retention_ms(&self) -> Option<i64> {
+        let broker = self.broker_settings(self.nodes.keys().copied().collect()).await?;
+        retention::inherited(&broker, "retention.ms", retention::TOPIC_SOURCE)?.trim().parse().ok()
+    }
+
     /// Whether a topic is compacted; `None` if the user may not read its settings, or no broker responds.
     pub async fn is_compacted(&self, topic: &str) -> Option<bool> {
         Some(value_of(&self.topic_settings(topic).await?, "cleanup.policy")?.contains("compact"))

@@ -1,11 +1,14 @@
 //! Finds the changes of settings that let the brokers delete records that they keep now.
 
+use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
+use ottla_security::Operation;
+
 use super::{Loss, LossKind, expiry, look_up, value_of};
 use crate::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
 use crate::{Cluster, topic_names};
 
 /// The config sources of overrides. A higher number has a lower precedence.
-const TOPIC_SOURCE: i8 = 1;
+pub(super) const TOPIC_SOURCE: i8 = 1;
 const BROKER_SOURCE: i8 = 2;
 const CLUSTER_SOURCE: i8 = 3;
 
@@ -112,18 +115,14 @@ async fn of_brokers(
     if steps.is_empty() {
         return Vec::new();
     }
-    let mut topics = Vec::new();
-    if let Some(mut all) = look_up(cluster.fork().all_topics()).await {
-        all.retain(|topic| !topic.is_internal);
-        // ACLs may hide topics, so an inherited value needs consent even if the visible ones are empty.
-        if !cluster.may_any_have_records(&all).await {
-            steps.retain(|step| !step.is_explicit);
-        }
-        topics = topic_names(&all);
-    }
+    let all = look_up(cluster.fork().all_topics()).await;
     let mut losses = Vec::new();
     for step in steps {
-        losses.push(step.loss(cluster, &topics).await);
+        let affected = step.inheriting(cluster, all.clone().unwrap_or_default()).await;
+        // ACLs may hide topics, so an inherited value needs consent even if the visible ones are empty.
+        if !step.is_explicit || all.is_none() || cluster.may_any_have_records(&affected).await {
+            losses.push(step.loss(cluster, &topic_names(&affected)).await);
+        }
     }
     losses
 }
@@ -150,7 +149,34 @@ impl Step {
         limit(new) < limit(old)
     }
 
-    /// Describes the loss in `topics`, some of which may have their own setting.
+    /// Returns those of `topics` to which this change of a broker's default may apply. An equal override looks inherited.
+    async fn inheriting(
+        &self,
+        cluster: &Cluster,
+        mut topics: Vec<MetadataResponseTopic>,
+    ) -> Vec<MetadataResponseTopic> {
+        topics.retain(|topic| !topic.is_internal);
+        let names = topic_names(&topics);
+        let mut reader = cluster.fork();
+        let denied = look_up(reader.denied_topics(&names, Operation::DescribeConfigs)).await;
+        if self.old.is_none() || denied.is_none_or(|denied| !denied.is_empty()) {
+            return topics;
+        }
+        let Some(values) = look_up(reader.topic_config_values(&names, &KEYS)).await else {
+            return topics;
+        };
+        topics.retain(|topic| {
+            let Some(own) = topic.name.as_deref().and_then(|name| values.get(name)) else {
+                return false;
+            };
+            let applies =
+                self.key == POLICY || own.get(POLICY).is_none_or(|it| it.contains("delete"));
+            applies && own.get(self.key) == self.old.as_ref()
+        });
+        topics
+    }
+
+    /// Describes the loss in `topics`.
     async fn loss(self, cluster: &Cluster, topics: &[String]) -> Loss {
         let Self { key, name, old, new, is_explicit } = self;
         let kind = |named| if is_explicit { named } else { LossKind::Unnamed };
@@ -178,7 +204,7 @@ impl Step {
 }
 
 /// The value of a topic setting that a broker's sources below `source` supply.
-fn inherited(broker: &[ConfigEntry], key: &str, source: i8) -> Option<String> {
+pub(super) fn inherited(broker: &[ConfigEntry], key: &str, source: i8) -> Option<String> {
     let find = |name: &str| {
         let entry = broker.iter().find(|entry| entry.name == name)?;
         let mut synonyms = entry.synonyms.iter();

@@ -159,6 +159,8 @@ fn an_explicit_retention_needs_no_consent_but_says_what_it_deletes() {
     with_old_records(&node);
     let (root, body) = (log_in(&node, "root"), json!({"set": {"retention.ms": "30d"}}));
     root.fails("POST topics/old/config?review=true", &body, 428, EXPIRED);
+    // The topic has its own retention.
+    root.ok("POST brokers/default/config?review=true", &json!({"set": {"log.retention.ms": "1d"}}));
     let dry_run = node.run(&["config", "set", "topic", "old", "retention.ms=30d", "--dry-run"], "");
     assert!(dry_run.code == 0 && dry_run.err.contains(EXPIRED), "{}", dry_run.err);
     assert_eq!(root.setting("topics/old/config", "retention.ms")["value"], "-1");

@@ -17,6 +17,7 @@ use ottla_storage::dirs::{LogKind, METADATA_LOG, files, list_logs};
 use crate::failure::{Outcome, failed, file_error};
 use crate::shared::backup::retention::{self, Suspension};
 use crate::shared::backup::schema_ids::{self, RestoredRegistry};
+use crate::shared::node_config::ConfigArgs;
 use crate::shared::servers::Selection;
 use crate::time::now_millis;
 
@@ -44,10 +45,10 @@ impl Protection {
             return Self::default();
         }
         let (image, selection) = (plan.image(), selection(broker));
-        let suspensions = image.topics().filter_map(|topic| {
-            let suspended = SuspendedRetention::read(image, &topic.name)?;
-            Some(Suspension::new(&topic.name, suspended, &selection))
-        });
+        let suspensions = image
+            .topics()
+            .filter(|topic| SuspendedRetention::read(image, &topic.name).is_some())
+            .map(|topic| Suspension::new(&topic.name, &selection));
         let skipped_schema_id = restored().filter_map(|it| it.skipped_schema_id).max();
         Self { suspensions: suspensions.collect(), skipped_schema_id }
     }
@@ -89,6 +90,18 @@ fn marker(config: &BrokerConfig) -> PathBuf {
 fn position(report: &Report) -> String {
     let at = report.position();
     format!("{} {}\n", at.epoch, at.end)
+}
+
+/// The configuration by which a restore judges the records. Without a file, the node may start with any retention.
+pub(super) fn assumed(args: &ConfigArgs) -> Outcome<BrokerConfig> {
+    let mut options = args.options();
+    let is_time = |key: &str| {
+        matches!(key, "log.retention.ms" | "log.retention.minutes" | "log.retention.hours")
+    };
+    if options.config.is_none() && !options.overrides.iter().any(|(key, _)| is_time(key)) {
+        options.overrides.push(("log.retention.ms".to_owned(), "0".to_owned()));
+    }
+    Ok(options.load().map_err(failed)?.config)
 }
 
 /// Returns the report of a restored node with what its plan must protect.

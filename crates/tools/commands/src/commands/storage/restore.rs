@@ -141,7 +141,7 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
     let expected = if defects.is_empty() { Some(&manifest) } else { None };
     write(&disk, &listing, &targets, expected)?;
     let Recovered { next_step, kept_until_ms, notes, protection } =
-        recover(&disk, &config, &manifest, args.deletion_delay, !skipped.is_empty())?;
+        recover(&disk, &config, &manifest, args, !skipped.is_empty())?;
     let names: Vec<_> = dirs.iter().map(|dir| dir.display().to_string()).collect();
     let summary = json!({
         "node": node, "made": made, "directories": names, "skipped": skipped,
@@ -186,7 +186,7 @@ fn recover(
     disk: &RealDisk,
     config: &BrokerConfig,
     manifest: &Manifest,
-    deletion_delay: Duration,
+    args: &RestoreArgs,
     is_incomplete: bool,
 ) -> Outcome<Recovered> {
     let node = BrokerId(manifest.node);
@@ -226,9 +226,9 @@ fn recover(
         }
         // A single node is the whole cluster, so it recovers alone.
         Ok(stopped) => {
-            let report = protection::request(config, stopped.report());
+            let report = protection::request(&protection::assumed(&args.config)?, stopped.report());
             let report = report.map_err(|failure| Failure::Failed(describe(&failure)))?;
-            let report = report.with_deletion_delay(watch::delay_end(deletion_delay));
+            let report = report.with_deletion_delay(watch::delay_end(args.deletion_delay));
             let plan = report.and_then(|report| Plan::single_node(&report));
             let applied = plan.and_then(|plan| stopped.apply(&plan).map(|_| plan));
             let plan = applied.map_err(|error| Failure::Failed(describe(&error)))?;

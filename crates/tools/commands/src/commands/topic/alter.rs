@@ -1,5 +1,6 @@
 //! `ottla topic alter`.
 
+use ottla_metadata::SuspendedRetention;
 use serde_json::json;
 
 use super::properties::agreed;
@@ -10,7 +11,7 @@ use crate::client_properties::invalid_value;
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::input::key_value;
 use crate::io::output::Out;
-use crate::shared::consent::{Consent, LapsingConsent, check_min_isr};
+use crate::shared::consent::{self, Consent, LapsingConsent, check_min_isr};
 use crate::shared::settings::{check_known, describe_change};
 
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -34,6 +35,9 @@ pub(crate) struct Args {
     /// Topic setting to reset to its default; may be repeated
     #[arg(short, long, value_name = "KEY")]
     unset: Vec<String>,
+    /// Resume the retention that a restore has suspended, which deletes the expired records; fails for other topics
+    #[arg(long, conflicts_with_all = ["partitions", "configs", "unset"])]
+    resume_retention: bool,
     /// Raise min.insync.replicas even if partitions have fewer replicas in sync
     #[arg(long)]
     allow_below_min_isr: bool,
@@ -74,6 +78,11 @@ impl Args {
 
     /// Describes the losses that keep provisioning from running this command.
     pub(super) async fn unattended_losses(&self, cluster: &mut Cluster) -> Outcome<Vec<String>> {
+        if self.resume_retention {
+            return Ok(vec![
+                "--resume-retention deletes restored records; run it by hand".to_owned(),
+            ]);
+        }
         let wanted = self.wanted()?;
         let current = match cluster.topic_without_waiting(&self.topic).await {
             // An earlier line may create the topic.
@@ -94,8 +103,33 @@ impl Wanted {
     }
 }
 
+/// The change that ends a suspension. A restored node has the original's cluster id, and often its address, so only
+/// the suspension shows that this is the restored topic.
+async fn resumption(topic: &str, cluster: &mut Cluster) -> Outcome<Wanted> {
+    const KEY: &str = SuspendedRetention::KEY;
+    let resource = ConfigResource::topic(topic);
+    let settings = cluster.describe_config(&resource, false).await?;
+    let value = settings.iter().find(|entry| entry.name == KEY).and_then(|it| it.value.as_deref());
+    let change = match value.and_then(SuspendedRetention::parse) {
+        Some(SuspendedRetention::Inherited) => AlterConfigOp::Delete(KEY.to_owned()),
+        Some(SuspendedRetention::Own(ms)) => AlterConfigOp::Set(KEY.to_owned(), ms.to_string()),
+        None => {
+            return Err(Failure::Failed(format!(
+                "nothing was changed: the retention of {resource} is not suspended in {}; check that \
+                 this is the restored cluster",
+                consent::name(cluster)
+            )));
+        }
+    };
+    Ok(Wanted { partitions: None, changes: vec![change], resource })
+}
+
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let wanted = args.wanted()?;
+    let (wanted, consent) = if args.resume_retention {
+        (resumption(&args.topic, cluster).await?, Consent::GIVEN)
+    } else {
+        (args.wanted()?, args.consent)
+    };
     let Wanted { partitions, changes, resource } = &wanted;
     let current = cluster.topic_without_waiting(&args.topic).await?.partitions.len();
     let growth = partitions.filter(|count| usize::try_from(*count) != Ok(current));
@@ -103,7 +137,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     if !args.allow_below_min_isr {
         check_min_isr(cluster, resource, changes).await?;
     }
-    args.consent.check_with(&args.lapsing, cluster, &wanted.plan(current)).await?;
+    consent.check_with(&args.lapsing, cluster, &wanted.plan(current)).await?;
     if !changes.is_empty() && (args.dry_run || growth.is_some()) {
         cluster.validate_config_changes(resource, changes).await?;
     }

@@ -1,9 +1,7 @@
 //! Tells the user how to resume the retention that a restore has suspended.
 
-use ottla_metadata::SuspendedRetention;
 use serde::Serialize;
 
-use crate::client::units::plain_value;
 use crate::shared::servers::Selection;
 
 /// A restored topic whose retention by time is suspended.
@@ -15,17 +13,8 @@ pub(crate) struct Suspension {
 }
 
 impl Suspension {
-    pub(crate) fn new(topic: &str, suspended: SuspendedRetention, selection: &Selection) -> Self {
-        const KEY: &str = SuspendedRetention::KEY;
-        let change = match suspended {
-            SuspendedRetention::Inherited => format!("--unset {KEY} --allow-loss"),
-            SuspendedRetention::Own(ms) => {
-                // The command rejects a short retention without a unit.
-                let unit = if plain_value(KEY, &ms.to_string()).is_err() { "ms" } else { "" };
-                format!("-c {KEY}={ms}{unit}")
-            }
-        };
-        let resume = selection.command(&format!("topic alter {change} -- {topic}"));
+    pub(crate) fn new(topic: &str, selection: &Selection) -> Self {
+        let resume = selection.command(&format!("topic alter --resume-retention -- {topic}"));
         Self { topic: topic.to_owned(), resume }
     }
 }

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_config::{REMOTE_LOG_METADATA_TOPIC, RestoreState};
-use ottla_metadata::mirror;
+use ottla_config::{REMOTE_LOG_METADATA_TOPIC, RestoreState, Settings};
 use ottla_metadata::names::{METADATA_TOPIC, is_internal_topic};
+use ottla_metadata::{SuspendedRetention, mirror};
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::{ErrorCode, Uuid};
 
@@ -116,13 +116,19 @@ async fn describe_topic(
     metadata: &MetadataResponseTopic,
     skipped: &mut Vec<String>,
 ) -> Outcome<Source> {
-    let entries = match cluster.describe_config(&ConfigResource::topic(name), false).await {
+    let mut entries = match cluster.describe_config(&ConfigResource::topic(name), false).await {
         Err(failure) if failure.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
             skipped.push(format!("the settings of {}", denied(name, "DescribeConfigs")));
             Vec::new()
         }
         entries => entries?,
     };
+    if let Some(retention) = entries.iter_mut().find(|it| it.name == SuspendedRetention::KEY)
+        && retention.value.as_deref().and_then(SuspendedRetention::parse)
+            == Some(SuspendedRetention::Inherited)
+    {
+        retention.value = Some(portable_suspension(cluster).await);
+    }
     let policy = entries.iter().find(|entry| entry.name == "cleanup.policy");
     let is_compacted =
         policy.and_then(|entry| entry.value.as_deref()).is_some_and(|is| is.contains("compact"));
@@ -146,6 +152,15 @@ async fn describe_topic(
         records: BTreeMap::new(),
     };
     Ok(Source { topic, id: metadata.topic_id, is_compacted })
+}
+
+/// The `retention.ms` for a suspended topic that inherits its retention. Another cluster has another default to resume,
+/// so the value names this cluster's, or keeps all records if that is unknown.
+async fn portable_suspension(cluster: &Cluster) -> String {
+    let default_ms = cluster.default_retention_ms().await.unwrap_or(-1);
+    let own = Settings::from([(SuspendedRetention::KEY.to_owned(), default_ms.to_string())]);
+    let suspended = SuspendedRetention::of_overrides(&own).map(|it| it.settings(&own));
+    suspended.unwrap_or(own).remove(SuspendedRetention::KEY).unwrap_or_default()
 }
 
 /// Fails if a topic was created again during the backup, which would then mix the records of two topics.

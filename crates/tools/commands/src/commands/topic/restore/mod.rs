@@ -329,7 +329,7 @@ impl<'a> Restore<'a> {
 
     fn suspensions(&self, selection: &Selection) -> Vec<Suspension> {
         let of =
-            |topic: &Target<'_>| Some(Suspension::new(topic.name, topic.suspended()?, selection));
+            |topic: &Target<'_>| topic.suspended().map(|_| Suspension::new(topic.name, selection));
         self.restored().filter_map(of).collect()
     }
 
