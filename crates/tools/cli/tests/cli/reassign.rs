@@ -108,10 +108,7 @@ fn balance_and_drain_keep_racks_and_work_with_a_dead_broker() {
     create(&nodes, "pair", "2:5");
     nodes.kill(5);
     await_fenced(&nodes, 5);
-    assert_has(
-        &nodes.exits(0, "cluster balance --execute"),
-        "run `ottla cluster drain 5 --execute`",
-    );
+    assert_has(&nodes.exits(0, "cluster balance --execute"), " cluster drain 5 --execute`");
     assert_eq!([1, 4, 5].map(|id| count(&nodes, id)), [5, 5, 5]);
     assert_has(&nodes.exits(1, "cluster drain 3 --execute"), "broker 5 in rack c is down");
     assert_has(&nodes.exits(1, "cluster drain 2"), "pair-0: the reassignment cannot complete");

@@ -92,29 +92,35 @@ fn position(report: &Report) -> String {
     format!("{} {}\n", at.epoch, at.end)
 }
 
-/// The configuration by which a restore judges the records. Without a file, the node may start with any retention.
-pub(super) fn assumed(args: &ConfigArgs) -> Outcome<BrokerConfig> {
-    let mut options = args.options();
-    let is_time = |key: &str| {
-        matches!(key, "log.retention.ms" | "log.retention.minutes" | "log.retention.hours")
-    };
-    if options.config.is_none() && !options.overrides.iter().any(|(key, _)| is_time(key)) {
-        options.overrides.push(("log.retention.ms".to_owned(), "0".to_owned()));
-    }
-    Ok(options.load().map_err(failed)?.config)
+/// Whether the arguments give the brokers' retention by time. Without a file, the node may start with any.
+pub(super) fn names_retention(args: &ConfigArgs) -> bool {
+    const KEYS: [&str; 3] = ["log.retention.ms", "log.retention.minutes", "log.retention.hours"];
+    let options = args.options();
+    options.config.is_some()
+        || options.overrides.iter().any(|(key, _)| KEYS.contains(&key.as_str()))
 }
 
 /// Returns the report of a restored node with what its plan must protect.
-pub(super) fn request(config: &BrokerConfig, report: &Report) -> Outcome<Report> {
+pub(super) fn request(
+    config: &BrokerConfig,
+    report: &Report,
+    names_retention: bool,
+) -> Outcome<Report> {
     let (image, logs) = (report.image(), logs(config)?);
     let layer = |resource| image.config(&resource).cloned().unwrap_or_default();
     let own = ConfigResource::broker(report.node_id());
+    let mut dynamic = [ConfigResource::default_broker(), own.clone()].map(layer).into_iter();
+    let knows_default = names_retention || dynamic.any(|it| it.contains_key("log.retention.ms"));
     let (effective, _) = config.with_dynamic(layer(ConfigResource::default_broker()), layer(own));
     let defaults = TopicSettings::defaults(&effective);
     let skipped_schema_id = skipped_schema_id(config, image, &logs)?;
     let mut restored = Restored { skipped_schema_id, ..Restored::default() };
     for (topic, replicas) in logs {
-        let (settings, _) = defaults.with(&layer(ConfigResource::topic(&topic)));
+        let overrides = layer(ConfigResource::topic(&topic));
+        let (mut settings, _) = defaults.with(&overrides);
+        if !knows_default && !overrides.contains_key(SuspendedRetention::KEY) {
+            settings.retention_ms = 0;
+        }
         if settings.cleanup_policy.delete && expires_soon(&settings, &replicas)? {
             restored.expiring_topics.insert(topic);
         }

@@ -66,7 +66,7 @@ pub(super) fn recover(args: &RecoverArgs, out: &mut Out) -> Outcome {
     let own = nodes.iter().zip(&configs).map(|(node, config)| {
         let report = node.report().with_deletion_delay(end).map_err(failed)?;
         let is_restored = args.restored || protection::is_marked(config, &report)?;
-        if is_restored { protection::request(config, &report) } else { Ok(report) }
+        if is_restored { protection::request(config, &report, true) } else { Ok(report) }
     });
     if let Some(dir) = &args.collect {
         let paths = own.map(|report| write_report(dir, &report?));

@@ -226,7 +226,8 @@ fn recover(
         }
         // A single node is the whole cluster, so it recovers alone.
         Ok(stopped) => {
-            let report = protection::request(&protection::assumed(&args.config)?, stopped.report());
+            let names_retention = protection::names_retention(&args.config);
+            let report = protection::request(config, stopped.report(), names_retention);
             let report = report.map_err(|failure| Failure::Failed(describe(&failure)))?;
             let report = report.with_deletion_delay(watch::delay_end(args.deletion_delay));
             let plan = report.and_then(|report| Plan::single_node(&report));

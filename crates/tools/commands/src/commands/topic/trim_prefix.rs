@@ -51,13 +51,7 @@ enum FirstKept {
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     super::tiering::protect_metadata(cluster, &args.topic, "trim").await?;
-    let named: BTreeSet<_> =
-        args.partitions.iter().map(|index| TopicPartition::new(&args.topic, *index)).collect();
-    let partitions = if named.is_empty() {
-        cluster.partitions_of(std::slice::from_ref(&args.topic)).await?
-    } else {
-        named.into_iter().collect()
-    };
+    let partitions = selected_partitions(args, cluster).await?;
     let starts = cluster.list_offsets_at(&partitions, OffsetSpec::Earliest).await?;
     let mut targets = BTreeMap::new();
     let mut failures = Vec::new();
@@ -120,6 +114,14 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     } else {
         "\nNothing was deleted: add --execute to move the start offsets."
     })
+}
+
+async fn selected_partitions(args: &Args, cluster: &mut Cluster) -> Outcome<Vec<TopicPartition>> {
+    if args.partitions.is_empty() {
+        return cluster.partitions_of(std::slice::from_ref(&args.topic)).await;
+    }
+    let named = args.partitions.iter().map(|index| TopicPartition::new(&args.topic, *index));
+    Ok(BTreeSet::from_iter(named).into_iter().collect())
 }
 
 /// Returns the first failure. DeleteRecords has no error message, so this looks up the cause of a policy violation.
