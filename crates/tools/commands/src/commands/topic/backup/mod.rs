@@ -36,7 +36,8 @@ use crate::time::{now_millis, show_millis};
 pub(super) const EXAMPLES: &str = "\
 The command backs up the records that were committed at the start of the backup, the topic settings
 including inherited retention, and the offsets of all groups. It first waits for open transactions
-to end. A transaction that commits while the backup starts may appear in only some of its partitions.
+to end. A transaction that commits while the backup starts may appear in only some of its
+partitions.
 
 The command fails, and leaves no backup, if it cannot back up everything: for example records behind
 an open transaction, an offline partition or group coordinator, a topic or group that the user may

@@ -52,8 +52,8 @@ Anyone who may write to the dead-letter topic can forge them, so you confirm eac
 A run ends at the end offsets that it finds at its start, and the next run continues there. Each
 combination of --to, --group, --where and decoding options has its own progress, and needs
 --allow-repeats for records that a run with another combination may have written. A record that
-fails stops its partition. So does a dead letter without its original, if its own copy may be altered
-or aborted. After a crash, the next run can write up to 100 records a second time.";
+fails stops its partition. So does a dead letter without its original, if its own copy may be
+altered or aborted. After a crash, the next run can write up to 100 records a second time.";
 
 #[derive(Debug, clap::Args)]
 #[command(mut_arg("decode", |decode| {
