@@ -21,8 +21,9 @@ pub(crate) const EXAMPLES: &str = "\
 Stop all nodes first, and include every controller and broker that survives. Nothing is deleted, and
 an interrupted run can be repeated. See \"Recover a cluster\" in docs/DISASTER-RECOVERY.md.
 
-After `ottla storage restore`, or with --restored, the plan also suspends the retention by time of the
-topics whose records have expired or would within a day, and the schema registry skips a million IDs.
+After `ottla storage restore`, or with --restored, the plan also suspends the retention by time of
+the topics whose records have expired or would within a day, and the schema registry skips a million
+IDs.
 
 Examples:
   ottla storage recover --config server.properties --collect reports
