@@ -203,7 +203,7 @@ def test_a_pattern_deletes_neither_schemas_nor_internal_topics(ours) -> None:
         ottla(*parse(f"topics @ --create --if-not-exists --topic {topic}", ours))
     until("the topics", lambda: "_other" in listed())
     protected = listed() - {"_other"}
-    for pattern in ("_.*", "_schema.", "(a|_schemas|b).*"):
+    for pattern in ("_.*", "_schema[s]", "(a|_schemas|b).*"):
         code, _, errors = ottla(*parse(f"topics @ --delete --topic {pattern}", ours))
         assert code == 0, errors
         assert "WARN Skipped _schemas" in errors

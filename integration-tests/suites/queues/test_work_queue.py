@@ -120,7 +120,9 @@ def test_a_queue_shows_its_tasks_and_its_failures(broker):
 
 def test_a_dead_letter_topic_that_cannot_work_causes_a_warning(broker):
     enabled = {"errors.deadletterqueue.group.enable": "true"}
-    for name, config, warning in [("failed", enabled, "must start with dlq."), ("dlq.missing", None, "does not exist"),
+    _, errors = ottla(broker.address, "config", "set", "group", "warned", f"{DEAD_LETTER_TOPIC}=failed", code=1)
+    assert "must start with dlq." in errors
+    for name, config, warning in [("dlq.missing", None, "does not exist"),
                                   ("dlq.plain", {}, "does not accept"), ("dlq.keys", {**enabled, "cleanup.policy": "compact"}, "compacted"),
                                   ("dlq.good", enabled, None)]:
         if config is not None:

@@ -277,8 +277,8 @@ def test_the_cli_grants_any_subject_and_warns_of_likely_typos() -> None:
         assert "--literal" in broker.cli("acl", "add", "writer", "read", "topic", "a,b", "--deny", code=2)
         tool = ["kafka-acls", "--bootstrap-server", broker.address, "--allow-principal", "User:writer", "--force", "--topic"]
         for subject in ("shop/money.proto", "https://example.com/a.json", "orders/", "a,b", "Order Line", "urn:a", "a*", "a "):
-            advice = shlex.split(broker.cli("acl", "why", "writer", "describe", "topic", subject).split("`")[1])[3:]
-            check(subject, ["acl", "add", *advice], ["acl", "remove", *advice], "." not in subject)
+            advice = shlex.split(broker.cli("acl", "why", "writer", "describe", "topic", subject).split("`")[1])[1:]
+            check(subject, advice, ["remove" if word == "add" else word for word in advice], "." not in subject)
         for prefix, warns in (("shop/", False), ("a b:", True)):
             rule = ["writer", "describe", "topic", f"{prefix}*"]
             check(f"{prefix}x", ["acl", "add", *rule], ["acl", "remove", *rule], warns)
