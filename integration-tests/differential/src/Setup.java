@@ -80,10 +80,13 @@ final class Setup {
 
     /** Adds the settings that every run has. */
     static JsonNode complete(JsonNode setup) {
-        ObjectNode settings = object("share.coordinator.state.topic.replication.factor", setup.get("nodes"),
-            "super.users", "User:ANONYMOUS");
+        ObjectNode settings = object("share.coordinator.state.topic.replication.factor", setup.get("nodes"));
         for (String type : List.of("consumer", "share", "streams")) {
             FIXED.replace("TYPE", type).lines().map(line -> line.split("=")).forEach(parts -> settings.put(parts[0], parts[1]));
+        }
+        // Ottla creates no cluster with super users that have no effect.
+        if (!setup.get("settings").path("authorizer.class.name").asText().isEmpty()) {
+            settings.put("super.users", "User:ANONYMOUS");
         }
         settings.setAll((ObjectNode) setup.get("settings"));
         return setup.<ObjectNode>deepCopy().set("settings", settings);
