@@ -71,6 +71,11 @@ def build(source: Path, binary: Path, tags: list[str], archives: Path) -> None:
         subprocess.run(["strip", "-o", stripped, binary], check=True)
         variables = {"OTTLA_BIN": str(stripped), "IMAGE_DIR": str(context), "IMAGE_PACKAGES": str(install.CACHE / "debian")}
         subprocess.run([source / "docker" / "build", "--folders"], env=os.environ | variables, check=True)
+        # The last release's script leaves this library at the compiler's path, where the image's loader may not look.
+        if not (expected := context / "plain/usr/lib/libgcc_s.so.1").exists():
+            expected.parent.mkdir(exist_ok=True)
+            for library in list((context / "plain").rglob(expected.name)):
+                shutil.copy(library, expected)
         for image, suffix in zip(stages(context), ("-slim", ""), strict=True):
             image.save([f"ottla:{tag}{suffix}" for tag in tags], archives / f"{tags[0]}{suffix}.tar")
         (pause := Path(work, "pause")).mkdir()
