@@ -31,8 +31,7 @@ impl SuspendedTopics {
         }
     }
 
-    /// Raises one issue for the topics whose first partition this broker leads, or resolves it. The message has no
-    /// command to paste, because that could act on another cluster than the restored one.
+    /// Raises one issue for the topics whose first partition this broker leads, or resolves it.
     pub(super) fn report(&self, cache: &MetadataCache, health: &HealthIssues, now: Now) {
         let image = cache.image();
         let is_own = |name: &str| {
@@ -49,8 +48,8 @@ impl SuspendedTopics {
         let issue = (count > 0).then(|| {
             let message = format!(
                 "a restore has suspended the retention by time of {count} topic(s), so they keep growing. Once \
-                 their expired records may be deleted, resume it with `ottla topic alter`: {}{}; see \
-                 docs/BACKUP.md#resume-retention",
+                 their expired records may be deleted, resume it with `ottla topic alter TOPIC --resume-retention`: \
+                 {}{}; see docs/BACKUP.md#resume-retention",
                 named.join(", "),
                 if count > NAMED_MAX { ", ..." } else { "" }
             );

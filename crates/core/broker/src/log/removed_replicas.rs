@@ -109,16 +109,7 @@ impl RemovedReplicas {
         let disks = others.filter_map(|id| image.broker(*id)).flat_map(|it| it.log_dirs.iter());
         let lines: Vec<String> = disks.map(Uuid::to_string).collect();
         let file = path.join(AWAITED_DISKS_FILE);
-        if let Err(error) = files::replace(
-            self.ctx.disk(),
-            &file,
-            lines
-                .join(
-                    "
-",
-                )
-                .as_bytes(),
-        ) {
+        if let Err(error) = files::replace(self.ctx.disk(), &file, lines.join("\n").as_bytes()) {
             tracing::warn!("{error}; retrying");
         }
     }
