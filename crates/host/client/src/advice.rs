@@ -28,11 +28,6 @@ impl Program {
     pub fn select(self, options: &[(&str, String)]) {
         SELECTION.get_or_init(|| command_start(options));
     }
-
-    /// Whether a command needs options to reach the cluster.
-    pub fn has_selection(self) -> bool {
-        SELECTION.get().is_some_and(|start| start != NAME)
-    }
 }
 
 impl fmt::Display for Program {

@@ -10,6 +10,7 @@ mod retention;
 
 use std::time::Duration;
 
+use ottla_config::Settings;
 use ottla_metadata::names::DEAD_LETTERS_TOPIC;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_security::Operation;
@@ -116,10 +117,14 @@ impl Cluster {
         }
     }
 
-    /// The `retention.ms` of topics without their own; `None` if the user may not read it, or no broker responds.
-    pub async fn default_retention_ms(&self) -> Option<i64> {
-        let broker = self.broker_settings(self.nodes.keys().copied().collect()).await?;
-        retention::inherited(&broker, "retention.ms", retention::TOPIC_SOURCE)?.trim().parse().ok()
+    /// The values that topics inherit for these keys; none if the user may not read them, or no broker responds.
+    pub async fn topic_defaults(&self, keys: &[&str]) -> Settings {
+        let ids = self.nodes.keys().copied().collect();
+        let broker = self.broker_settings(ids).await.unwrap_or_default();
+        let default = |key: &&str| {
+            Some(((*key).to_owned(), retention::inherited(&broker, key, retention::TOPIC_SOURCE)?))
+        };
+        keys.iter().filter_map(default).collect()
     }
 
     /// Whether a topic is compacted; `None` if the user may not read its settings, or no broker responds.

@@ -1,5 +1,6 @@
 //! Finds the changes of settings that let the brokers delete records that they keep now.
 
+use ottla_config::Kind;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_security::Operation;
 
@@ -214,7 +215,7 @@ pub(super) fn inherited(broker: &[ConfigEntry], key: &str, source: i8) -> Option
         let count: i64 = find(name)?.trim().parse().ok()?;
         Some(count.saturating_mul(unit_ms).max(-1).to_string())
     };
-    let own = find(&format!("log.{key}"));
+    let own = find(Kind::Topic.find(key)?.synonyms.first()?);
     if key != TIME {
         return own;
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_config::{REMOTE_LOG_METADATA_TOPIC, RestoreState, Settings};
+use ottla_config::{REMOTE_LOG_METADATA_TOPIC, RestoreState};
 use ottla_metadata::names::{METADATA_TOPIC, is_internal_topic};
 use ottla_metadata::{SuspendedRetention, mirror};
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
@@ -157,8 +157,8 @@ async fn describe_topic(
 /// The `retention.ms` for a suspended topic that inherits its retention. Another cluster has another default to resume,
 /// so the value names this cluster's, or keeps all records if that is unknown.
 async fn portable_suspension(cluster: &Cluster) -> String {
-    let default_ms = cluster.default_retention_ms().await.unwrap_or(-1);
-    let own = Settings::from([(SuspendedRetention::KEY.to_owned(), default_ms.to_string())]);
+    let mut own = cluster.topic_defaults(&[SuspendedRetention::KEY]).await;
+    own.entry(SuspendedRetention::KEY.to_owned()).or_insert_with(|| "-1".to_owned());
     let suspended = SuspendedRetention::of_overrides(&own).map(|it| it.settings(&own));
     suspended.unwrap_or(own).remove(SuspendedRetention::KEY).unwrap_or_default()
 }
