@@ -297,9 +297,13 @@ def test_a_form_shows_a_loss_and_asks_for_consent(node, browser):
         assert "up to 1 record(s) would expire" in browser.first("dialog[open] .notice.bad").text
         assert "retention.ms=-1" in state()
     browser.first("dialog[open] [name='allow_loss']").click()
+    # The consent was for another value.
+    browser.first("dialog[open] [name='value']").send_keys(Keys.BACKSPACE + "h" + Keys.ENTER)
+    assert "to 10800000" in browser.first("dialog[open] .notice.bad").text
+    browser.first("dialog[open] [name='allow_loss']").click()
     browser.first("dialog[open] button.main").click()
     browser.first("#report .notice")
-    assert "retention.ms=259200000" in state()
+    assert "retention.ms=10800000" in state()
     browser.visit("admin", "topics/archive").press("Delete…")
     node.cli("topic", "delete", "archive")
     node.cli("topic", "create", "archive")
@@ -452,7 +456,7 @@ def test_a_member_without_committed_offsets_has_lag_and_prevents_a_reset(node, b
             if protocol == "consumer":
                 browser.pictures("uncommitted")
             browser.press("Reset offsets…")
-            browser.wait_for("has 1 active member")
+            browser.wait_for("has active members (1)")
             assert not browser.first("dialog[open] button.main").is_enabled(), "Reset is enabled"
             browser.visit("admin", "").shows_row(group, "Stable\t6" if protocol == "classic" else "Stable\t4")
 

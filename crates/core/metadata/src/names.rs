@@ -83,6 +83,12 @@ pub(crate) fn collision_key(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }
 
+/// Returns a topic name as an argument of an advised command, after its options. No valid name needs quotes.
+#[must_use]
+pub fn topic_operand(name: &str) -> String {
+    if name.starts_with('-') { format!("-- {name}") } else { name.to_owned() }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

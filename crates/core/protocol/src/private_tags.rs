@@ -6,8 +6,9 @@
 mod fields;
 
 pub use fields::{
-    EpochStarts, FenceDuplicates, LastBatch, MirrorLogStart, NodeUser, OffsetAge, OtherCredentials,
-    QueueStatus, RecordTimes, ReleasedEnd, RemoteStatus, SaslNodes, WaitingRecords,
+    AclCaller, EpochStarts, FenceDuplicates, LastBatch, MirrorLogStart, NodeUser, OffsetAge,
+    OtherCredentials, QueueStatus, RecordTimes, ReleasedEnd, RemoteStatus, SaslNodes,
+    WaitingRecords,
 };
 
 use crate::codec::{UnknownTaggedField, UnknownTaggedFields};
@@ -114,4 +115,6 @@ private_tags! {
     EPOCH_STARTS = 20_322 in ReadShareGroupState, WriteShareGroupState;
     /// See [`NodeUser`].
     NODE_USER = 20_323 in DescribeUserScramCredentials;
+    /// See [`AclCaller`].
+    ACL_CALLER = 20_324 in DescribeAcls;
 }

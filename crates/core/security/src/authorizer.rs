@@ -66,6 +66,12 @@ impl Authorizer {
         self.super_users.contains(principal)
     }
 
+    /// Whether everyone may access a resource without ACLs.
+    #[must_use]
+    pub const fn allows_without_acl(&self) -> bool {
+        self.allow_if_no_acl
+    }
+
     /// Authorizes one operation of a principal on a resource.
     #[must_use]
     pub fn decide<'a>(&self, rules: &'a Rules, action: &Ask<'_>) -> Decision<'a> {

@@ -8,8 +8,8 @@ use std::ops::ControlFlow::{Break, Continue};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::advice::OTTLA;
-use crate::{Access, Address, Connection, TopicPartition, retry_if, text};
+use crate::advice::{OTTLA, command_start};
+use crate::{Access, Address, Connection, TopicPartition, retry_if};
 use ottla_protocol::codec::ApiRequest;
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
@@ -95,11 +95,15 @@ impl Cluster {
         };
         let list = target.brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         let errors = errors.join("; ");
+        // A second cluster of a command has its own option for the credentials, and must not get those of the first.
+        let program = match target.access.config_option {
+            None => OTTLA.at(&list),
+            Some(_) => command_start(&[("-b", list.clone())]),
+        };
         Err(Failure::Unreachable(format!(
             "failed to connect to {list}: {}; check that the broker is running at this address, \
-             or run `ottla doctor -b {}`",
+             or run `{program} doctor`",
             errors.trim_start_matches(&format!("failed to connect to {list}: ")),
-            text::shell_word(&list)
         )))
     }
 

@@ -25,7 +25,7 @@ pub fn escape_json(document: &str) -> Cow<'_, str> {
 }
 
 /// Quotes one word of a suggested shell command. A word with control characters becomes `$'...'`, which bash,
-/// zsh and POSIX.1-2024 shells read.
+/// zsh and POSIX.1-2024 shells read. So does one with a backquote, because backquotes delimit a command in a message.
 #[must_use]
 pub fn shell_word(word: &str) -> Cow<'_, str> {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.:/@=,".contains(letter);
@@ -33,14 +33,14 @@ pub fn shell_word(word: &str) -> Cow<'_, str> {
     if !word.is_empty() && !word.starts_with('=') && word.chars().all(is_plain) {
         return word.into();
     }
-    if !word.contains(is_unsafe) {
+    if !word.contains(is_unsafe) && !word.contains('`') {
         return format!("'{}'", word.replace('\'', r"'\''")).into();
     }
     // Use octal, whose escapes end after three digits in every shell.
     let octal = |letter: char, out: &mut String| {
         letter.encode_utf8(&mut [0; 4]).bytes().for_each(|byte| _ = write!(out, "\\{byte:03o}"));
     };
-    let is_replaced = |letter| is_unsafe(letter) || matches!(letter, '\'' | '\\' | '!');
+    let is_replaced = |letter| is_unsafe(letter) || matches!(letter, '\'' | '\\' | '!' | '`');
     format!("$'{}'", replace(word, is_replaced, octal)).into()
 }
 
@@ -106,7 +106,7 @@ mod tests {
             (0..500).map(|_| (0..rng.below(6)).map(|_| *rng.pick(&letters)).collect()).collect();
         let quoted: Vec<_> = words.iter().map(|word| shell_word(word)).collect();
         let script = format!("printf '%s\\0' {}", quoted.join(" "));
-        assert!(!script.contains(is_unsafe));
+        assert!(!script.contains(is_unsafe) && !script.contains('`'));
         let printed = std::process::Command::new("bash").args(["-c", &script]).output().unwrap();
         let printed = String::from_utf8(printed.stdout).unwrap();
         assert_eq!(printed.split_terminator('\0').collect::<Vec<_>>(), words);

@@ -673,6 +673,8 @@ pub(crate) struct Session {
     pub(crate) has_users: bool,
     /// `built-in` or `external`; `None` without a schema registry, or without `may_view`.
     pub(crate) registry: Option<&'static str>,
+    /// The start of a command for this cluster; `None` without `may_view`.
+    pub(crate) command: Option<String>,
     #[serde(rename = "advice")]
     pub(crate) login_hint: String,
 }

@@ -14,6 +14,7 @@
 //! name or checked against the brokers' ACLs.
 
 mod admin_api;
+mod advice;
 pub mod api;
 mod audit;
 mod auth;

@@ -1,5 +1,7 @@
 //! The command-line definition of the native commands.
 
+#[cfg(test)]
+mod advised_commands;
 mod parse;
 #[cfg(test)]
 mod reference;

@@ -5,16 +5,17 @@ use std::io::{self, IsTerminal, Write};
 
 pub(crate) use ottla_client::failure::{ApiError, Failure, Outcome, check, failed, file_error};
 
+use crate::client::advice::with_selection;
 use crate::client::text::{escape, escape_lines};
 
-/// Prints an error on one line of standard error. Ignores write errors, to preserve the exit code.
+/// Prints an error on one line of standard error, with the selected cluster in its commands. Ignores write errors, to preserve the exit code.
 pub(crate) fn print_error(why: impl fmt::Display) {
-    let _ = writeln!(io::stderr(), "{}", escape(&why.to_string()));
+    let _ = writeln!(io::stderr(), "{}", escape(&with_selection(&why.to_string())));
 }
 
 /// Prints a Kafka tool's error to standard error. Escapes control characters only if that is a terminal.
 pub(crate) fn print_tool_error(why: impl fmt::Display) {
-    let (mut stderr, why) = (io::stderr(), why.to_string());
+    let (mut stderr, why) = (io::stderr(), with_selection(&why.to_string()));
     let why = if stderr.is_terminal() { escape_lines(&why) } else { why.as_str().into() };
     let _ = writeln!(stderr, "{why}");
 }

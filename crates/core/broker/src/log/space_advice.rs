@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_metadata::SuspendedRetention;
+use ottla_metadata::names::topic_operand;
 use ottla_protocol::ids::Now;
 use ottla_replication::partition::Partition;
 
@@ -114,7 +115,7 @@ impl Usage {
             return None;
         }
         let freed = show(freed);
-        let command = format!("ottla config set topic {name}");
+        let command = format!("ottla config set topic {}", topic_operand(name));
         let loss = "and from then on all its segments of that age, so afterwards restore the value, and \
                     bound the topic with retention.bytes";
         Some(match setting {

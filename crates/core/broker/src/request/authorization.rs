@@ -141,7 +141,7 @@ impl Context<'_> {
         self.runtime.audit(&event, self.forwarder().as_ref());
     }
 
-    fn acl_query<'a>(&'a self, operation: Operation, resource: Resource<'a>) -> Ask<'a> {
+    pub(super) fn acl_query<'a>(&'a self, operation: Operation, resource: Resource<'a>) -> Ask<'a> {
         let host = self.connection.peer.ip().to_canonical();
         Ask { principal: &self.connection.principal, host, operation, resource }
     }

@@ -1,5 +1,7 @@
 //! The private fields that consist of a few plain values. Each holds its values in the declared order, big-endian.
 
+use std::net::IpAddr;
+
 use super::PrivateField;
 use crate::ids::{LeaderEpoch, Offset};
 
@@ -208,6 +210,39 @@ impl PrivateField for NodeUser {
 
     fn decode(_: &[u8]) -> Option<Self> {
         Some(Self)
+    }
+}
+
+/// In DescribeAcls: a request with the empty field gets what the authorizer considers besides the ACLs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AclCaller {
+    /// Whether the client is in `super.users`.
+    pub is_super_user: bool,
+    /// `allow.everyone.if.no.acl.found`.
+    pub allows_without_acl: bool,
+    /// The client's address.
+    pub host: IpAddr,
+    /// The client's principal.
+    pub principal: String,
+}
+
+impl PrivateField for AclCaller {
+    const TAG: u32 = super::ACL_CALLER;
+
+    fn encode(&self) -> Vec<u8> {
+        let flags = [u8::from(self.is_super_user), u8::from(self.allows_without_acl)];
+        [&flags, format!("{} {}", self.host, self.principal).as_bytes()].concat()
+    }
+
+    fn decode(data: &[u8]) -> Option<Self> {
+        let ([is_super_user, allows_without_acl], text) = data.split_first_chunk()?;
+        let (host, principal) = str::from_utf8(text).ok()?.split_once(' ')?;
+        Some(Self {
+            is_super_user: *is_super_user != 0,
+            allows_without_acl: *allows_without_acl != 0,
+            host: host.parse().ok()?,
+            principal: principal.to_owned(),
+        })
     }
 }
 
@@ -421,6 +456,11 @@ mod tests {
         check("SaslNodes", SaslNodes(vec![1, 2]));
         check("EpochStarts", EpochStarts(vec![(LeaderEpoch(1), Offset(2))]));
         check("NodeUser", NodeUser);
+        let (host, principal) = ("::1".parse().unwrap(), "U:a".to_owned());
+        check(
+            "AclCaller",
+            AclCaller { is_super_user: true, allows_without_acl: false, host, principal },
+        );
         check("OffsetAge", OffsetAge { age_ms: 1, rate: 2 });
         check(
             "WaitingRecords",

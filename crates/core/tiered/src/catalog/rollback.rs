@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 
 use ottla_config::{TopicSettings, enables_tiering};
+use ottla_metadata::names::topic_operand;
 use ottla_metadata::{Image, RecoveryHistory, SuspendedRetention};
 use ottla_protocol::ids::{Offset, Timestamp};
 
@@ -114,10 +115,11 @@ impl LostRetention {
             self.settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
         format!(
             "the retention of topic {0} is suspended, because it was longer before the cluster metadata \
-             was rolled back. Run `ottla config set topic {0} {1}`, or confirm the current retention of \
+             was rolled back. Run `ottla config set topic {1} {2}`, or confirm the current retention of \
              all topics with `ottla config set broker default \
              ottla.remote.storage.retention.confirmed.at={confirmation}`",
             self.topic,
+            topic_operand(&self.topic),
             settings.join(" ")
         )
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ottla_config::{REMOTE_LOG_METADATA_TOPIC, RestoreState};
 use ottla_metadata::RemoteTombstone;
+use ottla_metadata::names::topic_operand;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset};
 use ottla_replication::PartitionKey;
@@ -353,7 +354,7 @@ impl RemoteLogManager {
                 "consumers cannot read offsets {first} to {last} of {name}: they are not on the local disk, \
                  and __remote_log_metadata names no segment for them. Run `ottla remote restore {}`, or \
                  give the records up by deleting those below offset {}",
-                name.topic, last.plus(1))
+                topic_operand(&name.topic), last.plus(1))
         });
     }
 

@@ -5,6 +5,7 @@ use ottla_protocol::messages::create_acls_request::AclCreation;
 use ottla_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use ottla_protocol::messages::delete_acls_response::DeleteAclsMatchingAcl;
 use ottla_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use ottla_protocol::private_tags::{AclCaller, PrivateField};
 use ottla_security::{ANY, Acl, Filter, Operation, ResourceType};
 
 use crate::Cluster;
@@ -64,8 +65,16 @@ impl Cluster {
     /// Returns the matching ACLs, ordered by [`sort_key`]. Brokers do not report ACL ids, so this method
     /// numbers the ACLs from 1.
     pub async fn describe_acls(&mut self, filter: &Filter<'_>) -> Outcome<Vec<Acl>> {
+        Ok(self.describe_acls_and_caller(filter).await?.0)
+    }
+
+    /// Also returns how the broker sees this client. Kafka and earlier releases do not tell.
+    pub(super) async fn describe_acls_and_caller(
+        &mut self,
+        filter: &Filter<'_>,
+    ) -> Outcome<(Vec<Acl>, Option<AclCaller>)> {
         let text = |text: Option<&str>| text.map(Into::into);
-        let request = DescribeAclsRequest {
+        let mut request = DescribeAclsRequest {
             resource_type_filter: filter.resource_type,
             resource_name_filter: text(filter.resource_name),
             pattern_type_filter: filter.pattern_type,
@@ -75,6 +84,7 @@ impl Cluster {
             permission_type: filter.permission,
             ..Default::default()
         };
+        AclCaller::attach_empty(&mut request.unknown_tagged_fields);
         let response = self.call_any(&request).await?;
         check("failed to describe ACLs", response.error_code, response.error_message.as_deref())?;
         let mut found = Vec::new();
@@ -94,7 +104,7 @@ impl Cluster {
         for (acl, number) in found.iter_mut().zip(1u128..) {
             acl.id = Uuid(number.to_be_bytes());
         }
-        Ok(found)
+        Ok((found, AclCaller::read(&response.unknown_tagged_fields)))
     }
 
     /// Creates ACLs. Creating an existing ACL has no effect.

@@ -15,14 +15,12 @@ use ottla_protocol::private_tags::{NodeUser, OtherCredentials, PrivateField, Sas
 use ottla_security::sasl::{Hash, Mechanism};
 
 use crate::Cluster;
-use crate::advice::OTTLA;
+use crate::advice::{OTTLA, kafka_tool, operands};
 use crate::text::shell_word;
 
 /// How long a silent node may delay the change.
 const NODE_TIMEOUT: Duration = Duration::from_secs(4);
 const MANUAL: &str = "docs/reference/security.md#revoke-a-password";
-const TOKEN_TOOL: &str =
-    "ottla kafka-delegation-tokens --bootstrap-server HOST:PORT --command-config FILE";
 
 /// The credentials of one user.
 #[derive(Debug, Default)]
@@ -120,10 +118,10 @@ impl UserCredentials {
         (!self.used_by.is_empty()).then(|| {
             format!(
                 "user {} is the login of {} between nodes, so its removal would disconnect the cluster; give the nodes \
-                 another user first, or run `{OTTLA} user remove {} --allow-node-user`",
+                 another user first, or run `{OTTLA} user remove --allow-node-user {}`",
                 self.user,
                 nodes(&self.used_by),
-                shell_word(&self.user)
+                operands(&[&self.user])
             )
         })
     }
@@ -136,7 +134,7 @@ impl UserCredentials {
     /// Says what stays valid after the `changed` SCRAM credentials were set or deleted, and how to revoke it.
     pub fn warnings(&self, changed: &[Hash]) -> Vec<String> {
         let user = &self.user;
-        let word = shell_word(user);
+        let word = operands(&[user]);
         let mut warnings = Vec::new();
         for hash in self.scram.iter().flatten().filter(|hash| !changed.contains(hash)) {
             warnings.push(format!(
@@ -168,10 +166,11 @@ impl UserCredentials {
         }
         if self.tokens > 0 {
             let principal = ottla_security::principal::user(user);
+            let tool = kafka_tool("kafka-delegation-tokens");
             warnings.push(format!(
                 "{} delegation token(s) that user {user} owns, has requested or may renew stay valid; as \
-                 a super user, list them with `{TOKEN_TOOL} --describe --owner-principal {}`, and revoke \
-                 each with `{TOKEN_TOOL} --expire --expiry-time-period -1 --hmac HMAC` (see {MANUAL})",
+                 a super user, list them with `{tool} --describe --owner-principal {}`, and revoke \
+                 each with `{tool} --expire --expiry-time-period -1 --hmac HMAC` (see {MANUAL})",
                 self.tokens,
                 shell_word(&principal)
             ));

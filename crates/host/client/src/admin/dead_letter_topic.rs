@@ -4,9 +4,8 @@ use ottla_security::Operation;
 
 use super::configs::{ConfigResource, ConfigType, DescribeConfigsOptions};
 use crate::Cluster;
-use crate::advice::OTTLA;
+use crate::advice::{OTTLA, operands};
 use crate::failure::{Outcome, failed};
-use crate::text::shell_word;
 
 /// The group setting that names the topic.
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
@@ -72,14 +71,14 @@ impl Cluster {
             let caveat = rules.caveat(PREFIX);
             return Ok(Some(format!("its name must start with {}{caveat}", rules.prefix)));
         }
-        let word = shell_word(name);
+        let word = operands(&[name]);
         match self.topic_without_waiting(name).await {
             Ok(_) => {}
             Err(failure) if !failure.is_not_found() => return Err(failure),
             Err(_) if rules.creates_topics => return Ok(None),
             Err(_) => {
                 return Ok(Some(format!(
-                    "it does not exist; run `{OTTLA} topic create {word} -c {ENABLE}=true`{}",
+                    "it does not exist; run `{OTTLA} topic create -c {ENABLE}=true {word}`{}",
                     rules.caveat(AUTO_CREATE)
                 )));
             }

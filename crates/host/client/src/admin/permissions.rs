@@ -9,9 +9,9 @@ use ottla_protocol::{ErrorCode, Uuid};
 use ottla_security::Operation;
 
 use super::configs::ConfigResource;
-use crate::advice::OTTLA;
 use crate::cluster::request_topics;
-use crate::failure::{Failure, Outcome, check};
+use crate::failure::{Outcome, check};
+use crate::text::list;
 use crate::{Cluster, Coordinator, topic_names};
 
 /// The last version of DescribeGroups that returns the authorized operations for an unknown group.
@@ -39,13 +39,34 @@ impl Cluster {
     /// Fails a dry run if the user is known to lack a permission on the cluster.
     pub async fn require_on_cluster(&mut self, operation: Operation) -> Outcome {
         if self.is_denied_on_cluster(operation).await? {
-            Err(Failure::Failed(format!(
-                "the change would be denied: the user is not authorized to {operation:?} the \
-                 cluster; `{OTTLA} acl why` explains the decision"
-            )))
-        } else {
-            Ok(())
+            return denied(ErrorCode::ClusterAuthorizationFailed, operation, "the cluster");
         }
+        Ok(())
+    }
+
+    /// Like [`Self::require_on_cluster`], for a group.
+    pub async fn require_on_group(&mut self, group: &str, operation: Operation) -> Outcome {
+        if self.is_denied_on_group(group, operation).await? {
+            return denied(
+                ErrorCode::GroupAuthorizationFailed,
+                operation,
+                &format!("group {group}"),
+            );
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::require_on_cluster`], for topics.
+    pub async fn require_on_topics(&mut self, topics: &[String], operation: Operation) -> Outcome {
+        let topics = self.denied_topics(topics, operation).await?;
+        if topics.is_empty() {
+            return Ok(());
+        }
+        denied(
+            ErrorCode::TopicAuthorizationFailed,
+            operation,
+            &format!("topic(s) {}", list(topics)),
+        )
     }
 
     /// Whether a broker is known to have `delete.topic.enable=false`. Needs no permission.
@@ -111,4 +132,9 @@ impl Cluster {
 /// `i32::MIN` means that the broker did not report the operations.
 fn denies(operations: i32, operation: Operation) -> bool {
     operations != i32::MIN && operations & (1 << operation.code()) == 0
+}
+
+fn denied(code: ErrorCode, operation: Operation, resource: &str) -> Outcome {
+    let message = format!("the user is not authorized to {operation:?} {resource}");
+    check("the change would be denied", code.code(), Some(&message))
 }

@@ -10,6 +10,9 @@ use crate::partition::expand;
 use crate::time::{now_millis, parse_duration, parse_time};
 use crate::{Cluster, TopicPartition};
 
+/// A greater number without a prefix could be a time in Unix seconds.
+const BARE_OFFSET_MAX: i64 = 999_999_999;
+
 /// The position to reset offsets to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ResetTarget {
@@ -21,6 +24,8 @@ pub enum ResetTarget {
     Current,
     /// A fixed offset.
     Offset(i64),
+    /// An offset without its prefix, which the user may have meant as something else.
+    Number(i64),
     /// The first record at or after this time, in epoch milliseconds.
     Time(i64),
     /// The first record at or after this many milliseconds ago.
@@ -71,15 +76,12 @@ impl FromStr for ResetTarget {
             ("datetime", _) => parse_time(value).map(Self::Time),
             ("duration", _) => parse_duration(value).map(Self::Duration),
             ("file", path) if !path.is_empty() => Ok(Self::File(path.into())),
-            // A bare number could be an offset, a shift or a time.
-            _ => match parse_time(text) {
-                Ok(time) if text.parse::<i64>().is_err() => Ok(Self::Time(time)),
-                _ => Err(
-                    "expected earliest, latest, current, a time such as -1h, offset:N, shift:N, \
-                          datetime:TIME, duration:LENGTH or file:PATH"
-                        .to_owned(),
-                ),
-            },
+            _ if let Ok(number) = text.parse() => bare_number(text, number),
+            _ => parse_time(text).map(Self::Time).map_err(|_| {
+                "expected earliest, latest, current, a time such as -1h, offset:N, shift:N, \
+                 datetime:TIME, duration:LENGTH or file:PATH"
+                    .to_owned()
+            }),
         }
     }
 }
@@ -128,7 +130,7 @@ impl OffsetReset {
 impl Cluster {
     /// Computes the new offsets without committing them. `from_file` holds the group's offsets for
     /// [`ResetTarget::File`].
-    pub async fn plan_offset_reset(
+    pub(super) async fn plan_offset_reset(
         &mut self,
         group: &str,
         scopes: &[TopicScope],
@@ -177,7 +179,7 @@ impl Cluster {
                 ResetTarget::Earliest => start,
                 ResetTarget::Latest => end,
                 ResetTarget::Current => from.unwrap_or(end),
-                ResetTarget::Offset(offset) => *offset,
+                ResetTarget::Offset(offset) | ResetTarget::Number(offset) => *offset,
                 ResetTarget::Time(_) | ResetTarget::Duration(_) => of(&found).unwrap_or(end),
                 ResetTarget::Shift(by) => {
                     from.ok_or_else(|| nothing_to_shift(group, &partition))?.saturating_add(*by)
@@ -226,6 +228,18 @@ impl Cluster {
     }
 }
 
+fn bare_number(text: &str, number: i64) -> Result<ResetTarget, String> {
+    if text.starts_with(['+', '-']) {
+        return Err(format!("to move by {text} records, use shift:{text}"));
+    }
+    if number > BARE_OFFSET_MAX {
+        return Err(format!(
+            "{text} is ambiguous; use offset:{text}, or a time such as 2026-01-31T12:00"
+        ));
+    }
+    Ok(ResetTarget::Number(number))
+}
+
 fn nothing_to_shift(group: &str, partition: &TopicPartition) -> Failure {
     Failure::Failed(format!("group {group} has no committed offset in {partition} to shift from"))
 }
@@ -243,6 +257,9 @@ mod tests {
             ("datetime:2020-01-01T00:00", Some(ResetTarget::Time(1_577_836_800_000))),
             ("duration:PT1H", Some(ResetTarget::Duration(3_600_000))),
             ("file:a:b", Some(ResetTarget::File("a:b".into()))),
+            ("5", Some(ResetTarget::Number(5))),
+            ("-5", None),
+            ("1700000000", None),
             ("offset", None),
             ("file", None),
             ("earliest:1", None),

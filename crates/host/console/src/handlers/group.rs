@@ -166,7 +166,7 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
     let now = cluster.broker.env().now().wall;
     let rows: Vec<_> = partitions.iter().map(Position::measured).collect();
     let (observed, deliveries) = lag_causes::observe(ctx, &mut kafka, &group, &rows).await;
-    let lag_causes = lag_causes::find(&mut kafka, &group, &rows, &observed, &deliveries).await;
+    let lag_causes = lag_causes::find(ctx, &mut kafka, &group, &rows, &observed, &deliveries).await;
     let lookup = dead_letter_topic(&mut kafka, &group);
     let dead_letter_topic = tokio::time::timeout(lag_causes::OPTIONAL_TIMEOUT, lookup).await;
     Ok(GroupDetail {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_client::advice::with_start;
 use ottla_health::{
     Assessment, Broker, ClusterState, Finding, Issue, LogDir, Observed, Quorum, Reason, Severity,
     Space, Voter,
@@ -97,16 +98,17 @@ pub(super) fn assess(mut state: ClusterState, is_visible: impl Fn(&str) -> bool)
     ottla_health::assess(&state)
 }
 
-pub(super) fn issues(assessment: &Assessment) -> Vec<HealthFinding> {
+/// `program` is the start of the advised commands.
+pub(super) fn issues(assessment: &Assessment, program: &str) -> Vec<HealthFinding> {
     let issue = |(at, finding): (usize, &Finding)| HealthFinding {
         critical: finding.severity == Severity::Critical,
-        message: finding.message_with_remedy(),
+        message: with_start(&finding.message_with_remedy(), program),
         node: finding.local_node(),
         since: finding.issue.as_ref().and_then(|issue| issue.since_ms),
         cause: finding.cause.clone(),
         severity: finding.severity.name().to_owned(),
         nodes: finding.nodes.clone(),
-        remedy: finding.remedy.to_owned(),
+        remedy: with_start(finding.remedy, program),
         effect_of: assessment.explanation(finding),
         repeats: assessment.repetition_of(at),
         about_client: finding.is_about_client(),

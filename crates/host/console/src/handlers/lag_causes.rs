@@ -8,11 +8,13 @@ use ottla_client::admin::groups::{Group, GroupMember};
 use ottla_client::admin::lag::PartitionLag;
 use ottla_client::admin::lag_causes::{self, Observed, RecordPosition};
 use ottla_client::admin::share_deliveries::DeliveriesByPartition;
+use ottla_client::advice::with_start;
 use ottla_client::{Cluster as Kafka, TopicPartition};
 use ottla_protocol::ids::PartitionIndex;
 
 use super::Context;
 use super::health::{Degraded, degradation, describe_replicas};
+use crate::advice;
 use crate::api::{Connection, LagCause, RecordAt};
 
 /// A client counts as throttled for this long after its latest quota throttle ended.
@@ -44,15 +46,17 @@ pub(super) async fn observe(
 }
 
 pub(super) async fn find(
+    ctx: Context<'_>,
     kafka: &mut Kafka,
     group: &Group,
     rows: &[PartitionLag],
     observed: &Observed,
     deliveries: &DeliveriesByPartition,
 ) -> Vec<LagCause> {
+    let program = advice::program(&ctx.console.cluster);
     let convert = |found: lag_causes::LagCause| LagCause {
         cause: found.name,
-        message: found.message,
+        message: with_start(&found.message, &program),
         record: found.record.map(|RecordPosition { partition, offset }| RecordAt {
             topic: partition.topic,
             partition: partition.partition,

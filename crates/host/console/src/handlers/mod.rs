@@ -31,12 +31,14 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use bytes::Bytes;
+use ottla_client::advice::with_start;
 use ottla_client::{Access, Address, Cluster as Kafka, Target};
 use ottla_security::{Operation, Resource};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use tokio::sync::watch;
 
+use crate::advice;
 use crate::api::Page;
 use crate::audit::{self, Action, Outcome};
 use crate::auth::Caller;
@@ -236,7 +238,10 @@ pub(crate) async fn route(console: &Console, request: &Request) -> Handled<Respo
         ("GET", ["access"]) => access::get(ctx).await.map(respond),
         _ => admin::route(ctx, method, &path).await,
     };
-    response.map_err(|error| caller.explain(error))
+    response.map_err(|error| {
+        let ApiError { status, message } = caller.explain(error);
+        ApiError::new(status, with_start(&message, &advice::program(&console.cluster)))
+    })
 }
 
 /// Identifies the sender of a request, and audits a change that is rejected.

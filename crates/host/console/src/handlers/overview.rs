@@ -4,6 +4,7 @@ use ottla_health::Assessment;
 use ottla_security::{Operation, Resource};
 
 use super::{Context, Handled, groups, health, nodes, topics};
+use crate::advice;
 use crate::api::{ClusterOverview, Topic, Traffic};
 
 /// The length limit of the overview's list of topics, and of its list of groups.
@@ -47,7 +48,10 @@ pub(super) async fn get(ctx: Context<'_>) -> Handled<ClusterOverview> {
         node: cluster.broker.node_id().0,
         version: ottla_health::version::full(),
         may_see_nodes,
-        health_issues: assessment.as_ref().map(health::issues).unwrap_or_default(),
+        health_issues: assessment
+            .iter()
+            .flat_map(|it| health::issues(it, &advice::program(cluster)))
+            .collect(),
         status: assessment.as_ref().map_or("unknown", Assessment::status).to_owned(),
         nodes,
         controllers,

@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
+use ottla_client::admin::plan;
 use ottla_client::admin::reset::{OffsetReset as Change, ResetTarget, TopicScope};
-use ottla_client::admin::validate;
 use ottla_client::{Cluster as Kafka, TopicPartition};
-use ottla_protocol::ids::PartitionIndex;
-use ottla_security::{Operation, Resource};
 use serde::Deserialize;
 
 use super::{Context, Handled};
@@ -59,87 +57,50 @@ async fn plan_and_apply(
     to: &ResetTarget,
 ) -> Handled<OffsetReset> {
     let mut kafka = ctx.kafka().await?;
-    check_group(ctx, &mut kafka, id).await?;
-    let changes = if let Some(plan) = &reset.plan {
-        confirm(ctx, &mut kafka, id, plan).await?
+    let plan = if let Some(previewed) = &reset.plan {
+        confirm(&mut kafka, id, previewed).await?
     } else {
         let topic = reset.topic.as_deref().filter(|topic| !topic.is_empty());
         let scope =
             topic.map(str::parse::<TopicScope>).transpose().map_err(ApiError::bad_request)?;
-        check_partitions(ctx, &kafka.resolve_scopes(id, scope.as_slice()).await?)?;
-        kafka.plan_offset_reset(id, scope.as_slice(), to, None).await?
+        kafka.plan_reset(id, scope.as_slice(), to, None).await?
     };
-    validate::reset_group(id, &changes).map_err(ApiError::bad_request)?;
-    let repeated = kafka.count_repeated_tasks(id, &changes).await?;
     if reset.apply {
-        kafka.apply_offset_reset(id, &changes).await?;
+        plan.apply(&mut kafka).await?;
         ctx.console.cluster.forget_groups();
+    } else {
+        plan.check(&mut kafka).await?;
     }
-    let mut plan = ResetPlan::new();
-    for Change { partition, from, to, .. } in &changes {
-        plan.entry(partition.topic.clone()).or_default().push((partition.partition, *from, *to));
+    let mut previewed = ResetPlan::new();
+    for Change { partition, from, to, .. } in &plan.resets {
+        previewed.entry(partition.topic.clone()).or_default().push((
+            partition.partition,
+            *from,
+            *to,
+        ));
     }
-    let rows = changes.into_iter().map(|change| OffsetChange {
-        note: change.note_with(repeated.get(&change.partition)),
-        topic: change.partition.topic,
+    let rows = plan.resets.iter().map(|change| OffsetChange {
+        note: plan.note(change),
+        topic: change.partition.topic.clone(),
         partition: change.partition.partition,
         from: change.from,
         to: change.to,
     });
-    Ok(OffsetReset { applied: reset.apply, rows: rows.collect(), plan })
+    Ok(OffsetReset { applied: reset.apply, rows: rows.collect(), plan: previewed })
 }
 
-/// Fails if the coordinator would reject any commit, so that a dry run objects too.
-async fn check_group(ctx: Context<'_>, kafka: &mut Kafka, id: &str) -> Handled<()> {
-    ctx.check(Operation::Read, Resource::Group(id))?;
-    match kafka.describe_any_group(id).await {
-        Ok(group) if !group.members.is_empty() => {
-            let count = group.members.len();
-            let message = format!(
-                "group {id} has {count} active member(s); stop its consumers before resetting its offsets"
-            );
-            Err(ApiError::new(StatusCode::CONFLICT, message))
-        }
-        Err(failure) if !failure.is_not_found() => Err(failure.into()),
-        _ => Ok(()),
-    }
-}
-
-/// Fails if the coordinator would reject one of the partitions, after committing the others.
-fn check_partitions<'a>(
-    ctx: Context<'_>,
-    partitions: impl IntoIterator<Item = &'a TopicPartition>,
-) -> Handled<()> {
-    let image = ctx.console.cluster.broker.image();
-    for name in partitions {
-        ctx.check(Operation::Read, Resource::Topic(&name.topic))?;
-        let topic = image.topic(&name.topic);
-        if topic.is_none_or(|topic| topic.partition(PartitionIndex(name.partition)).is_none()) {
-            return Err(ApiError::not_found(&format!("partition {name}")));
-        }
-    }
-    Ok(())
-}
-
-/// Returns exactly the changes of `plan`, or fails if they no longer apply.
-async fn confirm(
-    ctx: Context<'_>,
-    kafka: &mut Kafka,
-    id: &str,
-    plan: &ResetPlan,
-) -> Handled<Vec<Change>> {
+/// Plans exactly the previewed changes, or fails if they no longer apply.
+async fn confirm(kafka: &mut Kafka, id: &str, previewed: &ResetPlan) -> Handled<plan::ResetPlan> {
     let (mut old, mut new) = (BTreeMap::new(), BTreeMap::new());
-    for (topic, rows) in plan {
+    for (topic, rows) in previewed {
         for &(index, from, to) in rows {
             let partition = TopicPartition::new(topic, index);
-            check_partitions(ctx, [&partition])?;
             old.insert(partition.clone(), from);
             new.insert(partition, to);
         }
     }
-    let changes =
-        kafka.plan_offset_reset(id, &[], &ResetTarget::File("plan".into()), Some(&new)).await?;
-    for Change { partition, from, outside, .. } in &changes {
+    let plan = kafka.plan_reset(id, &[], &ResetTarget::File("plan".into()), Some(&new)).await?;
+    for Change { partition, from, outside, .. } in &plan.resets {
         let reason = match outside {
             Some(offset) => format!("offset {offset} of {partition} is out of range"),
             None if old.get(partition) == Some(from) => continue,
@@ -148,7 +109,7 @@ async fn confirm(
         let message = format!("the preview is out of date: {reason}; preview the reset again");
         return Err(ApiError::new(StatusCode::CONFLICT, message));
     }
-    Ok(changes)
+    Ok(plan)
 }
 
 /// The target for the logs. With a plan, its offsets decide the result.

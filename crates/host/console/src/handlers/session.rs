@@ -4,6 +4,7 @@ use axum::http::StatusCode;
 use serde::Deserialize;
 
 use super::{Handled, Request, Response, respond};
+use crate::advice;
 use crate::api::Session;
 use crate::console::Console;
 use crate::error::ApiError;
@@ -37,6 +38,7 @@ pub(super) async fn handle(console: &Console, request: &Request) -> Handled<Resp
             may_change: caller.is_some_and(|caller| caller.is_logged_in),
             has_users: authenticator.has_users(),
             registry: if may_view { registry } else { None },
+            command: may_view.then(|| advice::program(&console.cluster)),
             login_hint: authenticator.login_hint(),
         })),
         "POST" => {

@@ -38,7 +38,8 @@ const setPassword = (user) => openForm({
   send: (form) => {
     const password = textOf(form, "password");
     if (password !== textOf(form, "repeated")) throw new ApiError(0, "The passwords do not match.");
-    return post("users", { name: user?.name ?? textOf(form, "name"), password, mechanisms: form.getAll("mechanisms"), confirm: user?.name });
+    return post("users", { name: user?.name ?? textOf(form, "name"), password, mechanisms: form.getAll("mechanisms"), confirm: user?.name,
+      current_mechanisms: user?.mechanisms });
   },
 });
 
@@ -76,7 +77,7 @@ function addAcl(operations) {
     action: "Add",
     send: (form) => {
       const principal = textOf(form, "principal");
-      return post("acls", { ...Object.fromEntries(form), operations: form.getAll("operations"),
+      return post("acls", { ...Object.fromEntries(form), operations: form.getAll("operations"), ...consentOf(form),
         principal: principal.includes(":") ? principal : `User:${principal}` });
     },
   });
@@ -96,7 +97,7 @@ function deleteAcl(acl) {
     warning && notice(`This ACL may never match: ${warning}.`)],
     action: "Delete ACL",
     isDestructive: true,
-    send: () => remove("acls", { ...binding, operations: [operation], confirm: acl.principal }),
+    send: (form) => remove("acls", { ...binding, operations: [operation], confirm: acl.principal, ...consentOf(form) }),
   });
 }
 

@@ -50,3 +50,13 @@ export const remove = (path, body) => send("DELETE", path, body);
 
 /** Encodes a name as a path segment. @param {string} name */
 export const part = (name) => encodeURIComponent(name);
+
+let program = "ottla";
+
+/** Records the start of a command that selects this cluster. @param {string} start */
+export function setProgram(start) {
+  program = start;
+}
+
+/** A command for this cluster. @param {string} words */
+export const command = (words) => `${program} ${words}`;

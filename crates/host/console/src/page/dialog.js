@@ -67,10 +67,12 @@ export function openForm({ title, content, action, send, isDestructive, typeToCo
     h("input", { name: "confirm", autocomplete: "off", spellcheck: "false", autocapitalize: "off",
       input: (/** @type {any} */ event) => { button.disabled = event.target.value !== typeToConfirm; } }));
   let isSending = false;
+  let wasEdited = false;
   const submit = async (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     if (isSending) return;
     isSending = true;
+    wasEdited = false;
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
     fill(status, h("p", { class: "soft" }, "Waiting for the cluster…"));
     try {
@@ -82,15 +84,21 @@ export function openForm({ title, content, action, send, isDestructive, typeToCo
       else location.hash = `#/${next(form)}`;
     } catch (error) {
       const needsConsent = error instanceof ApiError && error.status === CONSENT_REQUIRED;
-      fill(status, notice(errorMessage(error), true), needsConsent && checkbox("Accept this loss (allow_loss)", { name: "allow_loss" }));
+      fill(status, notice(errorMessage(error), true), needsConsent && !wasEdited && checkbox("Accept this loss (allow_loss)", { name: "allow_loss" }));
       // The user may have closed the form while it waited.
       if (!dialog.open) report(errorMessage(error));
     }
     isSending = false;
   };
+  // A consent applies only to the input whose losses the user has seen.
+  const input = (/** @type {any} */ event) => {
+    if (event.target.name === "allow_loss") return;
+    wasEdited = true;
+    if (!isSending) fill(status);
+  };
   // Cancel comes first, so that it has the focus in a form without fields and Enter destroys nothing.
   const dialog = h("dialog", { class: "form", "aria-labelledby": "form-title", close: () => dialog.remove() },
-    h("form", { submit }, h("h2", { id: "form-title" }, title),
+    h("form", { submit, input }, h("h2", { id: "form-title" }, title),
       isReadOnly ? notice("The console is read-only. To make changes, log in at the top of the page.") : [content, confirmation, status],
       h("div", { class: "buttons" }, h("button", { type: "button", click: () => dialog.close() }, "Cancel"), !isReadOnly && button)));
   document.body.append(dialog);

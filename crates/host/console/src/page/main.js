@@ -1,7 +1,7 @@
 // The page's entry point: routes the URL to a view, and refreshes the view while the tab is visible.
 
 import { access } from "./access.js";
-import { ApiError, errorMessage, get, part, post, remove } from "./api.js";
+import { ApiError, errorMessage, get, part, post, remove, setProgram } from "./api.js";
 import { brokerConfig, topicConfig } from "./config.js";
 import { field, setReadOnly } from "./dialog.js";
 import { fill, h } from "./dom.js";
@@ -78,6 +78,7 @@ async function draw() {
     fill(who, session.user, session.may_change && [" ", h("button", { click: logOut }, "Log out")]);
     showReadOnly(session);
     if (!session.may_look) return logIn(session);
+    setProgram(session.command);
     const [view, names] = find(path);
     const again = await view(place, session, ...names);
     if (mine === turn) refresh = again;

@@ -1,6 +1,6 @@
 // The overview: cluster health, traffic and consumer lag.
 
-import { get, part } from "./api.js";
+import { command, get, part } from "./api.js";
 import { charts } from "./charts.js";
 import { h, patch } from "./dom.js";
 import { clientIssues, isFailedMove, problems } from "./health.js";
@@ -10,7 +10,7 @@ import { bytes, count, figures, lag, link, missingGroups, notice, rate, table } 
 /** Planned work, which is not a health issue. @param {any} data */
 const maintenance = ({ marks: all, cordoned_brokers: cordoned, reassigning_partitions: moving }) => [
   cordoned.map((/** @type {number} */ id) => notice([`Node ${id} is cordoned and accepts no new replicas. To undo that, run `,
-    h("code", null, `ottla cluster uncordon ${id}`), "."])),
+    h("code", null, command(`cluster uncordon ${id}`)), "."])),
   moving > 0 && !all.some(isFailedMove)
     && notice([`${count(moving)} ${moving === 1 ? "partition is" : "partitions are"} being `, link("reassignments", "reassigned"), "."])];
 

@@ -1,5 +1,6 @@
 // One record in the list of a topic's messages: its row, and its details when expanded.
 
+import { command } from "./api.js";
 import { add, fill, h } from "./dom.js";
 import { originalLink, resendForm } from "./resend.js";
 import { bytes, moment, notice, table } from "./show.js";
@@ -104,12 +105,12 @@ const time = (record) => record.timestamp_text ?? moment(record.timestamp);
 function details(place, record, search, isWhole) {
   const options = `--partition ${record.partition} --from ${record.offset} --count 1`
     + (search.query.isolation === "uncommitted" ? " --read-uncommitted" : "");
-  const command = `ottla topic consume ${search.topic.startsWith("-") ? `${options} -- ${search.topic}` : `${search.topic} ${options}`}`;
+  const line = command(`topic consume ${search.topic.startsWith("-") ? `${options} -- ${search.topic}` : `${search.topic} ${options}`}`);
   const copied = h("code", { role: "status" });
   // Also show the command: browsers offer no clipboard to a remote page without TLS.
   const copy = () => {
-    fill(copied, command);
-    navigator.clipboard?.writeText(command).catch(() => {});
+    fill(copied, line);
+    navigator.clipboard?.writeText(line).catch(() => {});
   };
   const parts = [record.key, record.value, ...record.headers.flatMap((/** @type {any} */ row) => [row.key, row.value])];
   const showWhole = () => search.whole(record)

@@ -1,6 +1,6 @@
 // The views of the topic list and of one topic.
 
-import { get, part, post, remove } from "./api.js";
+import { command, get, part, post, remove } from "./api.js";
 import { readable } from "./config.js";
 import { consentOf, field, numberOf, openForm, parsePairs, textOf } from "./dialog.js";
 import { h, patch } from "./dom.js";
@@ -159,7 +159,7 @@ export async function oneTopic(place, session, name) {
         h("button", { class: "danger", click: () => purgeTopic(topic) }, "Purge…"),
         h("button", { class: "danger", click: () => deleteTopic(topic) }, "Delete…")]),
     data.mirror && h("p", null, `This topic is a ${mirrorOf(data.mirror)}. It rejects producers until `,
-      h("code", null, "ottla mirror promote"), " completes; ", h("code", null, "ottla mirror status"), " shows its lag."),
+      h("code", null, command("mirror promote")), " completes; ", h("code", null, command("mirror status")), " shows its lag."),
     figures([["Partitions", count(topic.partitions)], ["Replication factor", count(topic.replicas)],
       ["Status", health({ ...topic, reassigning: data.reassigning })], ["Records", records(data, topic.partitions)],
       [data.tiered ? "Local size, all replicas" : "Size, all replicas", bytes(topic.bytes)], ["Records in", rate(topic.records_in)],

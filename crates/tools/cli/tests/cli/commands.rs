@@ -163,11 +163,7 @@ fn a_member_that_is_interrupted_commits_and_leaves() {
     assert_eq!(state()["state"], "Stable");
     assert_eq!(state()["members"][0]["partitions"], json!([format!("{topic}:0")]));
     let (code, error) = fails(&format!("group reset {group} -t {topic} --to earliest --execute"));
-    assert_eq!(
-        (code, error.contains("the group has active members; stop them first")),
-        (1, true),
-        "{error}"
-    );
+    assert_eq!((code, error.contains("the group has active members")), (1, true), "{error}");
     assert_eq!(member.interrupt(), 130);
     assert_eq!(state()["state"], "Empty");
     assert_eq!(json(&format!("group lag {group}"))[0]["lag"], 0);
@@ -288,7 +284,7 @@ fn nobody_there_is_exit_code_3_with_a_next_step() {
     let (code, error) = fails("topic list -b 127.0.0.1:1 --timeout-ms 2000");
     assert_eq!(code, 3);
     assert!(error.contains("failed to connect to 127.0.0.1:1"), "{error}");
-    assert!(error.contains("run `ottla doctor -b 127.0.0.1:1`"), "{error}");
+    assert!(error.contains("run `ottla -b 127.0.0.1:1 doctor`"), "{error}");
     assert_eq!(fails("topic list -b nonsense:x").0, 2);
     assert_eq!(fails("topic lsit").0, 2);
     assert_eq!(fails("health -b 127.0.0.1:1").0, 1);

@@ -1,6 +1,7 @@
 //! Who gets what from the admin listener, and names of clients in the output of commands.
 
 mod administration;
+mod advice;
 mod cluster;
 #[cfg(target_os = "linux")]
 mod limits;

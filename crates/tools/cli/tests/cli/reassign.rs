@@ -256,7 +256,7 @@ fn a_user_without_access_to_topic_configs_plans_and_adds_replicas() {
     assert_has(&nodes.ask("topic replicas 1 hidden --decrease").err, "TOPIC_AUTHORIZATION_FAILED");
 
     nodes.ok("topic create spread -p 3 -r 1");
-    nodes.ok("acl add ANONYMOUS describe,describe-configs,cluster-action cluster");
+    nodes.ok("acl add ANONYMOUS describe,describe-configs,cluster-action cluster --allow-loss");
     for line in ["topic replicas 3 shown --dry-run", "cluster drain 3"] {
         until(line, || nodes.ask(line).err.contains("not authorized to Alter the cluster"));
     }

@@ -127,7 +127,9 @@ fn a_restricted_user_gets_listings_and_the_denials_of_a_real_run() {
     let at = |line: &str| format!("{line} -b {}", node.address);
     ok(&at("topic create open closed"));
     ok(&at("group reset closed -t open --to earliest --execute"));
-    for acl in ["describe topic closed", "describe group closed", "idempotent-write cluster"] {
+    for acl in
+        ["describe topic closed", "describe group closed", "idempotent-write cluster --allow-loss"]
+    {
         ok(&at(&format!("acl add ANONYMOUS {acl}")));
     }
     until("the ACLs", || json(&at("topic list"))[0]["size_bytes"].is_null());
@@ -168,7 +170,7 @@ fn disabled_deletion_fails_the_dry_run_of_every_user() {
     let at = |line: &str| format!("{line} --timeout-ms 300000 -b {}", node.address);
     ok(&at("topic create t"));
     assert!(fails(&at("topic delete t --dry-run")).1.contains("delete.topic.enable=false"));
-    ok(&at("acl add ANONYMOUS cluster-action cluster"));
+    ok(&at("acl add ANONYMOUS cluster-action cluster --allow-loss"));
     until("the ACL", || json(&at("topic list"))[0]["size_bytes"].is_null());
     assert!(fails(&at("topic delete t --dry-run")).1.contains("delete.topic.enable=false"));
     assert!(fails(&at("topic delete t")).1.contains("TOPIC_DELETION_DISABLED"));

@@ -64,12 +64,18 @@ fn a_tombstone_for_a_compacted_topic_needs_its_partition_or_partitioner() {
 }
 
 #[test]
-fn an_advised_command_reaches_the_selected_cluster() {
-    let topic = fresh("advised");
-    let failed = ottla(&["topic", "produce", "-b", &node().address, &topic, "value"]);
-    let advice = failed.err.split('`').nth(1).unwrap();
-    assert_eq!(advice, format!("ottla -b {} topic create {topic}", node().address));
-    let words: Vec<&str> = advice.split(' ').skip(1).collect();
-    assert_eq!(ottla(&words).code, 0);
-    ok(&format!("topic describe {topic}"));
+fn a_client_with_the_name_default_is_not_the_default_client() {
+    let user = fresh("literal");
+    let entity = format!(
+        "--entity-type users --entity-name {user} --entity-type clients --entity-name default"
+    );
+    let line = format!(
+        "kafka-configs --bootstrap-server {} --alter --add-config consumer_byte_rate=7 {entity}",
+        node().address
+    );
+    assert_eq!(ottla(&Vec::from_iter(line.split(' '))).code, 0);
+    assert!(ok(&format!("quota list --user {user}")).contains("\"default\""));
+    let (code, error) =
+        fails(&format!("quota unset --user {user} --client-id default consumer_byte_rate"));
+    assert!(code == 4 && error.contains("--entity-name default"), "{error}");
 }

@@ -1,10 +1,12 @@
 //! `ottla quota`: lists, sets and removes client quotas.
 
+use ottla_security::Operation;
 use serde_json::{Map, Value, json};
 
 use crate::client::Cluster;
 use crate::client::admin::quotas::Component;
 use crate::client::admin::validate;
+use crate::client::advice::kafka_tool;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::shared::common::{Common, with_cluster};
@@ -113,10 +115,40 @@ pub(crate) fn run(args: QuotaArgs) -> Outcome {
         }
         Command::Unset { entity, keys, dry_run } => {
             let entity = entity.required()?;
+            check_not_literal(&entity, &keys, cluster).await?;
             let changes: Vec<_> = keys.into_iter().map(|key| (key, None)).collect();
             change(&entity, &changes, dry_run, cluster, out).await
         }
     })
+}
+
+/// Fails if `default` also is the name of an entity with one of these quotas, and only that entity has one.
+async fn check_not_literal(
+    entity: &[Component],
+    keys: &[String],
+    cluster: &mut Cluster,
+) -> Outcome {
+    if entity.iter().all(|(_, name)| name.is_some())
+        || cluster.is_denied_on_cluster(Operation::DescribeConfigs).await?
+    {
+        return Ok(());
+    }
+    let mut has_quota = async |default: Option<&str>| {
+        let name = |name: &Option<String>| Some(name.as_deref().or(default).map(str::to_owned));
+        let filter = Vec::from_iter(entity.iter().map(|(kind, given)| (*kind, name(given))));
+        let found = cluster.describe_client_quotas(&filter, true).await;
+        found.is_ok_and(|all| {
+            all.iter().flat_map(|it| &it.values).any(|(key, _)| keys.contains(key))
+        })
+    };
+    if !has_quota(Some("default")).await || has_quota(None).await {
+        return Ok(());
+    }
+    Err(Failure::NotFound(format!(
+        "the default has no such quota, but an entity with the name \"default\" does; remove that one with `{} \
+         --alter --delete-config KEY --entity-type TYPE --entity-name default`",
+        kafka_tool("kafka-configs")
+    )))
 }
 
 async fn change(
@@ -144,7 +176,11 @@ async fn list(entity: &[Component], cluster: &mut Cluster, out: &mut Out) -> Out
     for quotas in cluster.describe_client_quotas(&filter, is_strict).await? {
         let name = |kind: &str| {
             let found = quotas.entity.iter().find(|(found, _)| found == kind);
-            found.map(|(_, name)| name.clone().unwrap_or_else(|| "default".to_owned()))
+            found.map(|(_, name)| match name.as_deref() {
+                None => "default",
+                Some("default") => "\"default\"",
+                Some(name) => name,
+            })
         };
         let values: Map<String, Value> =
             quotas.values.iter().map(|(key, value)| (key.clone(), json!(value))).collect();

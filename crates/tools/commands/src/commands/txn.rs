@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::client::admin::reset::TopicScope;
 use crate::client::admin::transactions::ActiveProducer;
-use crate::client::advice::OTTLA;
+use crate::client::advice::{OTTLA, operands};
 use crate::client::{Cluster, Coordinator};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
@@ -234,8 +234,8 @@ async fn abort(
     let found = found.ok_or_else(|| {
         Failure::NotFound(format!(
             "{partition} has no open transaction that starts at offset {start_offset}; run \
-             `{OTTLA} txn producers {}:{}` to list its transactions",
-            partition.topic, partition.partition
+             `{OTTLA} txn producers {}` to list its transactions",
+            operands(&[&format!("{}:{}", partition.topic, partition.partition)])
         ))
     })?;
     check_resolved(std::slice::from_ref(found), cluster).await?;

@@ -12,8 +12,8 @@ use crate::client::Cluster;
 use crate::client::admin::credentials::UserCredentials;
 use crate::client::admin::plan::Change;
 use crate::client::admin::validate;
-use crate::client::advice::OTTLA;
-use crate::client::text::{escape, shell_word};
+use crate::client::advice::{OTTLA, operands};
+use crate::client::text::escape;
 use crate::failure::{Failure, Outcome, file_error, print_error};
 use crate::io::input::Lines;
 use crate::io::output::Out;
@@ -223,7 +223,7 @@ async fn remove(args: &RemoveArgs, cluster: &mut Cluster, out: &mut Out) -> Outc
             "Removed user {}. Ottla closes its connections at their next request. Its ACLs are kept; see \
              `{OTTLA} acl list {}`",
             escape(user),
-            shell_word(user)
+            operands(&[user])
         )
     })
 }

@@ -14,8 +14,9 @@ use crate::io::input::key_value;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(super) const EXAMPLES: &str = r#"The command first checks the options of all commands, and whether one would delete existing records.
-Such a command needs --replaces with the current value. It stops at the first command that fails.
+pub(super) const EXAMPLES: &str = r#"The command first checks the options of all commands, and whether one would delete existing records
+or lock a user out. Such a command needs --replaces with the current value. It stops at the first
+command that fails.
 
 Example:
   ottla container provision '["topic","create","orders","--if-not-exists"]' '["acl","add","shop","write","topic","orders"]'"#;
@@ -78,6 +79,7 @@ impl Line {
         match &self.command {
             Parsed::Topic(args) => args.unattended_losses(),
             Parsed::Config(args) => args.unattended_losses(),
+            Parsed::Acl(args) => args.unattended_losses(),
             _ => Ok(Vec::new()),
         }
     }

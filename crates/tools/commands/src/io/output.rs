@@ -10,6 +10,7 @@ use clap::ValueEnum;
 use serde_json::Value;
 use unicode_width::UnicodeWidthStr as _;
 
+use crate::client::advice::with_selection;
 use crate::client::text::{escape, escape_json, escape_lines};
 use crate::client::{TopicPartition, by_topic};
 use crate::failure::{Outcome, output_error};
@@ -117,7 +118,7 @@ impl Out {
 
     /// Prints a line if the output format is table; prints nothing for JSON and YAML.
     pub(crate) fn note(&mut self, text: &str) -> Outcome {
-        if self.format == Format::Table { self.line(text) } else { Ok(()) }
+        if self.format == Format::Table { self.line(&with_selection(text)) } else { Ok(()) }
     }
 
     pub(crate) fn line(&mut self, text: &str) -> Outcome {

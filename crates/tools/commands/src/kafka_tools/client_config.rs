@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::options::Options;
+use crate::client::advice::OTTLA;
 use crate::client::produce::{JAVA_BATCH_BYTES, ProducerConfig, ProducerSettings};
 use crate::client::{Access, Cluster, Target};
 pub(super) use crate::client_properties::Client;
@@ -85,6 +86,12 @@ impl ClientConfig {
         let controllers = options.value("bootstrap-controller");
         let servers = controllers.or(options.value("bootstrap-server"));
         let servers = servers.or(self.values().text("bootstrap.servers")).unwrap_or_default();
+        if controllers.is_none() {
+            let file = FILES.iter().rev().find_map(|name| options.value(name));
+            let mut selection = vec![("-b", servers.to_owned())];
+            selection.extend(file.map(|path| ("-C", path.to_owned())));
+            OTTLA.select(&selection);
+        }
         let access = Access::new(&self.properties).map_err(Failure::Failed)?;
         let access = access.with_client_id(self.values().text("client.id").or(self.default_id));
         // A consumer's operations have only this time, so its attempts get a part of it.

@@ -176,6 +176,7 @@ async fn print(cluster: &mut Cluster, at: OffsetSpec, rules: &Rules, out: &mut O
         }
     }
     out.flush()?;
+    let skipped = errors.len();
     for (partition, code) in errors {
         if let Err(failure) = check("", code, None) {
             let why = with_class(&failure);
@@ -184,7 +185,11 @@ async fn print(cluster: &mut Cluster, at: OffsetSpec, rules: &Rules, out: &mut O
             ));
         }
     }
-    unreachable.map_or(Ok(()), Err)
+    unreachable.map_or(Ok(()), Err)?;
+    if skipped > 0 {
+        return Err(Failure::Failed(format!("the offsets of {skipped} partition(s) are missing")));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use crate::failure::{Outcome, failed};
 
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub(crate) struct Consent {
-    /// Accept a loss of records or state that the command would otherwise only describe
+    /// Accept a loss of records, state or access that the command would otherwise only describe
     #[arg(long)]
     allow_loss: bool,
 }
@@ -66,7 +66,8 @@ impl LapsingConsent {
             }
             None => loss.message.clone(),
         };
-        losses(cluster, changes).await.iter().filter(|it| !self.covers(it)).map(describe).collect()
+        let needs_consent = |loss: &&Loss| loss.kind != LossKind::Intended && !self.covers(loss);
+        losses(cluster, changes).await.iter().filter(needs_consent).map(describe).collect()
     }
 
     fn covers(&self, loss: &Loss) -> bool {

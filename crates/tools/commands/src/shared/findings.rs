@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
+use crate::client::advice::with_selection;
 use crate::failure::Outcome;
 use crate::io::output::{Format, Out, table};
 
@@ -80,8 +81,8 @@ impl Finding {
         json!({
             "result": self.verdict.label(),
             "check": self.check,
-            "found": self.found,
-            "advice": self.advice,
+            "found": with_selection(&self.found),
+            "advice": self.advice.map(with_selection),
             "cause": self.cause,
         })
     }
@@ -108,5 +109,5 @@ pub(crate) fn show(findings: &[Finding], out: &mut Out) -> Outcome {
         .iter()
         .filter_map(|one| Some((one.cause.as_deref().unwrap_or(one.check), one.advice?)));
     let mut advice = advice.filter(|pair| shown.insert(*pair));
-    advice.try_for_each(|(check, advice)| out.line(&format!("{check}: {advice}")))
+    advice.try_for_each(|(check, advice)| out.line(&format!("{check}: {}", with_selection(advice))))
 }

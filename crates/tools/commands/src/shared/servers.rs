@@ -244,6 +244,12 @@ impl Selection {
         let brokers = self.address.as_deref().or(bootstrap_servers(settings));
         let brokers = self.or_local(brokers, "bootstrap.servers", "localhost:9092")?;
         let target = Target::parse(brokers, timeout).map_err(Failure::Usage)?;
+        if self.file_option.is_none() {
+            let mut options = vec![("--bootstrap-server", brokers.to_owned())];
+            options
+                .extend(self.file.iter().map(|it| ("--command-config", it.display().to_string())));
+            OTTLA.select_for_kafka_tools(&options);
+        }
         let access = Access::new(settings).map_err(|error| {
             match self.file.as_deref().map(Path::display) {
                 Some(path) => Failure::Failed(format!("{path}: {error}")),

@@ -213,8 +213,8 @@ fn message(partition: &Partition, batches: &Batches) -> Option<String> {
          {first_offset} to {last_offset}: {reason}{more}. If another replica is in sync and not \
          corrupt, stop this node, move {directory} out of the log directory, and start the node: it \
          replicates the partition again. Without such a replica, keep the directory, restore these \
-         records from a backup, and move each group past them with `ottla group reset GROUP --topic \
-         {}:{} --to offset:{} --execute`",
+         records from a backup, and move each group past them with `ottla group reset GROUP \
+         --topic={}:{} --to offset:{} --execute`",
         path.display(),
         name.topic,
         name.index,

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use ottla_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
-use ottla_security::{Acl, Filter};
+use ottla_protocol::private_tags::{AclCaller, PrivateField};
+use ottla_security::{Acl, Filter, Resource};
 
 use super::{ApiHandler, Operation, Reply, Rule, acls, error_with_message};
 use crate::clients::listener::ListenerKind;
@@ -22,9 +23,9 @@ impl ApiHandler for DescribeAcls {
 
     fn handle(ctx: &Context<'_>, request: DescribeAclsRequest) -> Reply<DescribeAclsResponse> {
         let reject = |error, message| Reply::Now(error_with_message(error, Some(message)));
-        if !ctx.security.has_authorizer() {
+        let Some(authorizer) = ctx.security.authorizer() else {
             return reject(ErrorCode::SecurityDisabled, acls::NO_AUTHORIZER);
-        }
+        };
         let filter = Filter {
             resource_type: request.resource_type_filter,
             resource_name: request.resource_name_filter.as_deref(),
@@ -51,11 +52,22 @@ impl ApiHandler for DescribeAcls {
                 ..DescribeAclsResource::default()
             }
         });
-        Reply::Now(DescribeAclsResponse {
+        let mut response = DescribeAclsResponse {
             error_message: None,
             resources: resources.collect(),
             ..DescribeAclsResponse::default()
-        })
+        };
+        if AclCaller::is_in(&request.unknown_tagged_fields) {
+            let query = ctx.acl_query(Operation::Alter, Resource::Cluster);
+            let caller = AclCaller {
+                is_super_user: authorizer.is_super(query.principal),
+                allows_without_acl: authorizer.allows_without_acl(),
+                host: query.host,
+                principal: query.principal.to_owned(),
+            };
+            caller.attach(&mut response.unknown_tagged_fields);
+        }
+        Reply::Now(response)
     }
 
     fn refused(

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_coordinator::ShareKey;
 use ottla_locks::Mutex;
+use ottla_metadata::names::topic_operand;
 use ottla_protocol::ErrorCode;
 
 use super::Source;
@@ -63,11 +64,12 @@ impl Denial {
     fn message(&self) -> String {
         let Self { operation, topic, principal } = self;
         let who = principal.as_deref().unwrap_or("PRINCIPAL");
+        let operand = topic_operand(topic);
         let word = who.replace('\'', r"'\''");
         format!(
             "failed to write dead letters: this broker's principal {who} is not authorized to \
              {operation} the topic {topic}. The records are kept, so their consumers may have to \
-             wait; run `ottla acl add '{word}' {operation} topic {topic}`, and remove any ACL that \
+             wait; run `ottla acl add '{word}' {operation} topic {operand}`, and remove any ACL that \
              denies it"
         )
     }

@@ -16,6 +16,7 @@ use super::groups::Group;
 use super::lag::PartitionLag;
 use super::share_deliveries::DeliveriesByPartition;
 use super::share_waiting::WaitingByPartition;
+use crate::advice::{OTTLA, operands};
 use crate::text::shell_word;
 use crate::{Cluster, TopicPartition};
 
@@ -65,10 +66,7 @@ impl RecordPosition {
     pub fn command(&self) -> String {
         let TopicPartition { topic, partition } = &self.partition;
         let options = format!("--partition {partition} --from offset:{} --count 1", self.offset);
-        match shell_word(topic) {
-            topic if topic.starts_with('-') => format!("ottla topic consume {options} -- {topic}"),
-            topic => format!("ottla topic consume {topic} {options}"),
-        }
+        format!("{OTTLA} topic consume {options} {}", operands(&[topic]))
     }
 
     /// The command that previews a reset of `group` to the next record.
@@ -76,10 +74,7 @@ impl RecordPosition {
         let TopicPartition { topic, partition } = &self.partition;
         let scope = shell_word(&format!("--topic={topic}:{partition}")).into_owned();
         let options = format!("{scope} --to offset:{}", self.offset.saturating_add(1));
-        match shell_word(group) {
-            group if group.starts_with('-') => format!("ottla group reset {options} -- {group}"),
-            group => format!("ottla group reset {group} {options}"),
-        }
+        format!("{OTTLA} group reset {options} {}", operands(&[group]))
     }
 }
 

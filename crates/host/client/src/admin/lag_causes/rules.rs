@@ -8,7 +8,7 @@ use super::{LagCause, Observed, RecordPosition};
 use crate::admin::groups::{Group, GroupMember};
 use crate::admin::share_waiting::backoff_cause;
 use crate::admin::transactions::ActiveProducer;
-use crate::advice::OTTLA;
+use crate::advice::{OTTLA, operands};
 use crate::time::show_duration;
 use crate::{TopicPartition, now_millis};
 
@@ -370,11 +370,7 @@ fn transaction(one: &Lagging<'_>) -> LagCause {
         None => format!("producer {id}"),
     };
     let target = format!("{}:{}", partition.topic, partition.partition);
-    let arguments = if target.starts_with('-') {
-        format!("--start-offset {start} -- {target}")
-    } else {
-        format!("{target} --start-offset {start}")
-    };
+    let arguments = format!("--start-offset {start} {}", operands(&[&target]));
     let end = if found.is_hanging() {
         format!(
             "It is a hanging transaction that no coordinator will end; abort it with `{OTTLA} txn abort {arguments}`"

@@ -4,8 +4,10 @@
 //! What the user may not read, or a dead broker does not tell, counts as a possible loss. Consent covers that too, so
 //! no plan blocks a repair.
 
+mod access;
 mod expiry;
 mod min_isr;
+mod offsets;
 mod retention;
 
 use std::time::Duration;
@@ -13,9 +15,10 @@ use std::time::Duration;
 use ottla_config::Settings;
 use ottla_metadata::names::DEAD_LETTERS_TOPIC;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
-use ottla_security::Operation;
+use ottla_security::{Acl, Operation};
 
 pub use self::min_isr::stopped_writes;
+pub use self::offsets::ResetPlan;
 use super::configs::{AlterConfigOp, ConfigEntry, ConfigResource};
 use crate::Cluster;
 use crate::failure::Outcome;
@@ -32,6 +35,10 @@ pub enum Change<'a> {
     AddPartitions(&'a str),
     /// Deletes topics.
     DeleteTopics(&'a [String]),
+    /// Creates ACLs.
+    AddAcls(&'a [Acl]),
+    /// Deletes ACLs.
+    RemoveAcls(&'a [Acl]),
     /// Deletes a user's credentials.
     RemoveUser {
         /// The user to remove.
@@ -61,6 +68,8 @@ pub enum LossKind {
     Due,
     /// An explicit value only deletes records sooner than before.
     Later,
+    /// The effect is the usual purpose of the change, and is only reported.
+    Intended,
 }
 
 impl Loss {
@@ -81,6 +90,8 @@ impl Cluster {
                 let replaced = found.map(|it| format!("partitions={}", it.partitions.len()));
                 vec![Loss { replaced, ..Loss::unnamed(message) }]
             }
+            Change::AddAcls(acls) => access::losses(self, acls, true).await,
+            Change::RemoveAcls(acls) => access::losses(self, acls, false).await,
             Change::RemoveUser { user, caller } => {
                 let message = format!("you are logged in as {user}, and would lock yourself out");
                 Vec::from_iter((caller == Some(user)).then(|| Loss::unnamed(message)))

@@ -49,26 +49,41 @@ pub(super) async fn losses(
 
 async fn of_topic(cluster: &Cluster, topic: &str, ops: &[AlterConfigOp]) -> Vec<Loss> {
     let mut steps = steps("", ops);
-    let mut ends_tiering = ops.contains(&AlterConfigOp::Delete(TIERING.to_owned()));
-    if steps.is_empty() && !ends_tiering {
+    let mut end_of_tiering = ops.iter().find_map(end_of_tiering);
+    if steps.is_empty() && end_of_tiering.is_none() {
         return Vec::new();
     }
     if let Some(settings) = cluster.topic_settings(topic).await {
-        ends_tiering &=
+        let is_tiered =
             value_of(&settings, TIERING).is_some_and(|it| it.eq_ignore_ascii_case("true"));
+        end_of_tiering = end_of_tiering.filter(|_| is_tiered);
         read_topic_values(cluster, &settings, &mut steps).await;
     }
     steps.retain(Step::may_keep_less);
-    if (steps.is_empty() && !ends_tiering) || !cluster.may_have_records(topic).await {
+    if (steps.is_empty() && end_of_tiering.is_none()) || !cluster.may_have_records(topic).await {
         return Vec::new();
     }
     let mut losses = Vec::new();
     for step in steps {
         losses.push(step.loss(cluster, &[topic.to_owned()]).await);
     }
-    let tiering = || Loss::unnamed(format!("without {TIERING}, any remote records are deleted"));
-    losses.extend(ends_tiering.then(tiering));
+    losses.extend(end_of_tiering);
     losses
+}
+
+/// The loss of an operation that disables tiered storage.
+fn end_of_tiering(op: &AlterConfigOp) -> Option<Loss> {
+    let kind = match op {
+        AlterConfigOp::Delete(key) if key == TIERING => LossKind::Unnamed,
+        AlterConfigOp::Set(key, value)
+            if key == TIERING && value.trim().eq_ignore_ascii_case("false") =>
+        {
+            LossKind::Due
+        }
+        _ => return None,
+    };
+    let message = format!("without {TIERING}, any remote records are deleted");
+    Some(Loss { message, kind, replaced: Some(format!("{TIERING}=true")) })
 }
 
 /// Completes the steps from a topic's settings, and drops those without effect.
@@ -186,7 +201,7 @@ impl Step {
                 "the new {name} may delete existing records; finding that out needs a running broker, and \
                  DescribeConfigs on the topic and the cluster"
             );
-            return Loss { message, kind: kind(LossKind::Later), replaced: None };
+            return Loss { message, kind: kind(LossKind::Due), replaced: None };
         };
         let origin = if is_explicit { "" } else { "the inherited " };
         let mut message = format!(
@@ -226,4 +241,17 @@ pub(super) fn inherited(broker: &[ConfigEntry], key: &str, source: i8) -> Option
 /// A negative limit is unlimited.
 fn limit(text: &str) -> u64 {
     text.trim().parse().unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_ways_to_disable_tiering_are_losses() {
+        let set = |value: &str| AlterConfigOp::Set(TIERING.to_owned(), value.to_owned());
+        let ops = [AlterConfigOp::Delete(TIERING.to_owned()), set(" FALSE"), set("true")];
+        let kinds = ops.map(|op| end_of_tiering(&op).map(|loss| loss.kind));
+        assert_eq!(kinds, [Some(LossKind::Unnamed), Some(LossKind::Due), None]);
+    }
 }

@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use ottla_client::admin::acls::{ANY_FILTER, exact_filter, supported_operations};
+use ottla_client::admin::plan;
 use ottla_metadata::Image;
 use ottla_protocol::Uuid;
 use ottla_schema::acl_check;
@@ -26,6 +27,7 @@ struct Binding {
     resource_name: String,
     /// To delete, the principal again.
     confirm: Option<String>,
+    allow_loss: bool,
 }
 
 impl Default for Binding {
@@ -39,6 +41,7 @@ impl Default for Binding {
             pattern_type: PatternType::Literal.to_string(),
             resource_name: String::new(),
             confirm: None,
+            allow_loss: false,
         }
     }
 }
@@ -68,13 +71,17 @@ pub(super) async fn create(ctx: Context<'_>) -> Handled<Changed> {
         acls.iter()
             .try_for_each(|acl| acl_check::check(acl, is_verbatim))
             .map_err(ApiError::bad_request)?;
-        ctx.kafka().await?.create_acls(&acls).await.map_err(rejection)?;
+        let mut kafka = ctx.kafka().await?;
+        let losses = kafka.losses(plan::Change::AddAcls(&acls)).await;
+        ctx.check_consent(&losses, body.allow_loss)?;
+        kafka.create_acls(&acls).await.map_err(rejection)?;
         ctx.await_metadata(|image| acls.iter().all(|acl| exists(image, acl))).await;
-        let added = format!("Added {} for {}.", counted(acls.len()), body.principal);
-        Ok(match acls.iter().find_map(acl_check::warning) {
-            Some(warning) => format!("{added} Warning: {warning}."),
-            None => added,
-        })
+        let mut added = format!("Added {} for {}.", counted(acls.len()), body.principal);
+        let effects = losses.into_iter().map(|loss| loss.message);
+        for warning in acls.iter().find_map(acl_check::warning).into_iter().chain(effects) {
+            added.push_str(&format!(" Warning: {warning}."));
+        }
+        Ok(added)
     };
     let change = body.change("CreateAcls", ("add", "added"));
     ctx.administer(change, (Operation::Alter, Resource::Cluster), work).await
@@ -87,7 +94,9 @@ pub(super) async fn delete(ctx: Context<'_>) -> Handled<Changed> {
         let acls = body.acls()?;
         check_confirmed(body.confirm.as_deref(), &body.principal)?;
         let filters: Vec<_> = acls.iter().map(exact_filter).collect();
-        let deleted = ctx.kafka().await?.delete_acls(&filters).await.map_err(rejection)?;
+        let mut kafka = ctx.kafka().await?;
+        ctx.check_consent(&kafka.losses(plan::Change::RemoveAcls(&acls)).await, body.allow_loss)?;
+        let deleted = kafka.delete_acls(&filters).await.map_err(rejection)?;
         ctx.await_metadata(|image| !deleted.iter().any(|acl| exists(image, acl))).await;
         let missing = acls.iter().filter(|acl| !deleted.contains(acl)).map(ToString::to_string);
         let missing = missing.collect::<Vec<_>>().join("; ");

@@ -29,6 +29,8 @@ struct Credentials {
     password: String,
     /// By default both. Credentials for other mechanisms are deleted, so that no old password stays valid.
     mechanisms: Option<BTreeSet<String>>,
+    /// The mechanisms that the user had when the form was opened.
+    current_mechanisms: Option<BTreeSet<String>>,
     /// The name again, if the user exists.
     confirm: Option<String>,
 }
@@ -74,6 +76,12 @@ pub(super) async fn set(ctx: Context<'_>) -> Handled<Changed> {
         let wanted = hashes(body.mechanisms.as_ref())?;
         let mut kafka = ctx.kafka().await?;
         let existing = existing(&mut kafka, name).await?;
+        let names =
+            BTreeSet::from_iter(existing.iter().map(|it| Mechanism::Scram(*it).name().to_owned()));
+        if body.current_mechanisms.as_ref().is_some_and(|expected| *expected != names) {
+            let message = format!("user {name} was changed or deleted meanwhile; reload the page");
+            return Err(ApiError::new(StatusCode::CONFLICT, message));
+        }
         if existing.is_empty() {
             validate::user(name).map_err(ApiError::bad_request)?;
         } else {
@@ -136,6 +144,11 @@ pub(super) async fn delete(ctx: Context<'_>) -> Handled<Changed> {
         let losses = kafka.losses(plan::Change::RemoveUser { user: name, caller }).await;
         ctx.check_consent(&losses, body.allow_loss)?;
         apply(ctx, &mut kafka, name, &steps).await?;
+        if before.has_other_login() {
+            let message =
+                format!("User {name} has no SCRAM credential left, but can still log in.");
+            return Err(ApiError::new(StatusCode::CONFLICT, with_warnings(message, &before)));
+        }
         let message =
             format!("Deleted user {name}. Its SCRAM connections close, and its ACLs are kept.");
         Ok(with_warnings(message, &before))

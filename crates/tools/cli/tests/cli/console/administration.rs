@@ -388,7 +388,7 @@ fn plain_users_are_reported_only_to_a_client_that_may_change_passwords() {
         !response.results[0].unknown_tagged_fields.is_empty()
     };
     assert!(has_report());
-    node.ok(&["acl", "add", "ANONYMOUS", "describe", "cluster"]);
+    node.ok(&["acl", "add", "ANONYMOUS", "describe", "cluster", "--allow-loss"]);
     until("Describe is not enough", || !has_report());
 }
 

@@ -111,12 +111,54 @@ fn the_console_needs_consent_to_each_loss() {
 }
 
 #[test]
+fn the_cli_and_the_console_give_resets_and_acls_the_same_verdict() {
+    let node = secured("same-verdicts", &["allow.everyone.if.no.acl.found=true"]);
+    let root = log_in(&node, "root");
+    let run = |line: &str| node.run(&Vec::from_iter(line.split(' ')), "");
+    for (to, topic, rejection) in [
+        ("1", "orders", None),
+        ("20260131", "orders", Some((400, "beyond the end"))),
+        ("1700000000", "orders", Some((400, "ambiguous"))),
+        ("latest", "orders:7", Some((404, "no partition 7"))),
+    ] {
+        let done = run(&format!("group reset readers --to {to} --topic {topic} --execute"));
+        let body = json!({"to": to, "topic": topic, "apply": true});
+        if let Some((status, reason)) = rejection {
+            assert!(done.code != 0 && done.err.contains(reason), "{to}: {}", done.err);
+            root.fails("POST groups/readers/offsets", &body, status, reason);
+        } else {
+            assert_eq!(done.code, 0, "{to}: {}", done.err);
+            root.ok("POST groups/readers/offsets", &body);
+        }
+    }
+
+    assert!(run("acl add bob read topic orders").err.contains("was open to everyone"));
+    assert_eq!(run("acl add alice alter cluster").code, 0);
+    let deny = with(acl("User:*", "ALL", "CLUSTER", "kafka-cluster"), "permission", "DENY");
+    let last = with(acl("User:bob", "READ", "TOPIC", "orders"), "confirm", "User:bob");
+    for (line, request, body, loss) in [
+        ("acl add * all cluster --deny", "POST acls", &deny, "User:alice would be locked out"),
+        ("acl remove bob read topic orders", "DELETE acls", &last, "is open to everyone"),
+        ("acl remove bob --execute", "DELETE acls", &last, "is open to everyone"),
+    ] {
+        let done = run(line);
+        assert!(done.code == 1 && done.err.contains(loss), "{line}: {}", done.err);
+        root.fails(request, body, 428, loss);
+    }
+    log_in(&node, "alice").fails("POST acls", &deny, 428, "lock yourself out");
+    assert_eq!(run("acl remove bob --execute --allow-loss").code, 0);
+    root.ok("POST acls", &with(deny, "allow_loss", true));
+}
+
+#[test]
 fn a_user_who_cannot_read_the_consequences_can_consent() {
     let node = start("unknown-losses");
     log_in(&node, "root").ok("POST acls", &acl("User:alice", "ALTER_CONFIGS", "TOPIC", "brief"));
     let (alice, Case { request, body, .. }) =
         (log_in(&node, "alice"), unset("brief", "retention.ms", None));
     alice.fails(&request, &body, 428, "DescribeConfigs");
+    let explicit = json!({"set": {"retention.ms": "30min"}});
+    alice.fails(&format!("{request}?review=true"), &explicit, 428, "unknown");
     alice.ok(&request, &with(body, "allow_loss", true));
 }
 
@@ -228,6 +270,8 @@ fn a_stale_form_changes_no_recreated_topic_and_nobody_locks_themselves_out_unask
         root.fails(&format!("{request}?topic_id={stale}"), body, 409, "created again");
     }
     root.ok(&format!("DELETE topics/orders?topic_id={}", id(&root)), &confirmed);
+    let password = json!({"name": "gone", "password": "p", "confirm": "gone", "current_mechanisms": ["SCRAM-SHA-512"]});
+    root.fails("POST users", &password, 409, "deleted meanwhile");
     root.fails(
         "DELETE users",
         &json!({"name": "root", "confirm": "root"}),

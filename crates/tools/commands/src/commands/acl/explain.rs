@@ -12,7 +12,7 @@ use serde_json::json;
 use super::syntax::{self, ResourceArgs, parse_operations, principal};
 use crate::client::Cluster;
 use crate::client::admin::acls::ANY_FILTER;
-use crate::client::advice::OTTLA;
+use crate::client::advice::{OTTLA, operands};
 use crate::client::text::{escape, shell_word};
 use crate::failure::Outcome;
 use crate::io::output::Out;
@@ -80,26 +80,29 @@ fn other_hosts<'a>(found: &'a [Acl], ask: &Ask<'_>) -> Option<&'a Acl> {
     })
 }
 
-/// The option that a command needs to take the name of a schema subject as it is.
+/// The option that a command needs to take an unusual name, such as that of a schema subject, as it is.
 fn literal_flag(resource: Resource<'_>) -> &'static str {
     match resource {
         Resource::Topic(name) if name != EVERY_NAME && acl_check::is_misleading(name) => {
             " --literal"
         }
+        // Without the option, a trailing `*` would select a prefix.
+        other if other.name() != EVERY_NAME && other.name().ends_with('*') => " --literal",
         _ => "",
     }
+}
+
+/// The arguments of `acl add` and `acl remove`. Each option starts with a space, and so does the result.
+fn rule_words(options: &str, words: [&str; 3], name: Option<&str>) -> String {
+    format!("{options} {}", operands(&Vec::from_iter(words.into_iter().chain(name))))
 }
 
 fn explain(ask: &Ask<'_>, decision: Decision<'_>, elsewhere: Option<&Acl>) -> String {
     let (user, operation) = (syntax::user(ask.principal), syntax::operation(ask.operation.code()));
     let kind = syntax::word(ask.resource.kind());
-    let (what, line) = match ask.resource {
-        Resource::Cluster => ("the cluster".to_owned(), kind.to_owned()),
-        other => {
-            (format!("{kind} {}", other.name()), format!("{kind} {}", shell_word(other.name())))
-        }
-    };
-    let missing = format!("{} {operation} {line}{}", shell_word(user), literal_flag(ask.resource));
+    let name = (ask.resource != Resource::Cluster).then(|| ask.resource.name());
+    let what = name.map_or_else(|| "the cluster".to_owned(), |name| format!("{kind} {name}"));
+    let missing = rule_words(literal_flag(ask.resource), [user, &operation, kind], name);
     let may = if decision.allowed { "may" } else { "may not" };
     let mut text = format!("{user} {may} {operation} {what}: ");
     text.push_str(&match decision.reason {
@@ -107,8 +110,6 @@ fn explain(ask: &Ask<'_>, decision: Decision<'_>, elsewhere: Option<&Acl>) -> St
             format!("allowed by the ACL \"{}\"", syntax::describe_acl(acl))
         }
         Reason::Rule(acl) => {
-            let name = syntax::name(acl).map(|name| format!(" {}", shell_word(&name)));
-            let principal = shell_word(syntax::user(&acl.principal));
             let denied = syntax::operation(acl.operation);
             let host = (acl.host != "*").then(|| format!(" --host {}", shell_word(&acl.host)));
             let host = host.unwrap_or_default();
@@ -117,19 +118,21 @@ fn explain(ask: &Ask<'_>, decision: Decision<'_>, elsewhere: Option<&Acl>) -> St
             } else {
                 ""
             };
+            let words = [syntax::user(&acl.principal), &denied, kind];
+            let rule =
+                rule_words(&format!(" --deny{literal}{host}"), words, syntax::name(acl).as_deref());
             format!(
                 "denied by the ACL \"{}\", which takes precedence over allow ACLs. To remove it, \
-                 run `{OTTLA} acl remove {principal} {denied} {kind}{}{literal}{host} --deny`",
-                syntax::describe_acl(acl),
-                name.unwrap_or_default()
+                 run `{OTTLA} acl remove{rule}`",
+                syntax::describe_acl(acl)
             )
         }
         Reason::SuperUser | Reason::NoMatch => {
-            format!("no ACL allows it. To add one, run `{OTTLA} acl add {missing}`")
+            format!("no ACL allows it. To add one, run `{OTTLA} acl add{missing}`")
         }
         Reason::NoRule => format!(
             "no ACL matches {what}, so access is denied unless the broker has \
-             allow.everyone.if.no.acl.found=true. To add one, run `{OTTLA} acl add {missing}`"
+             allow.everyone.if.no.acl.found=true. To add one, run `{OTTLA} acl add{missing}`"
         ),
     });
     if let Some(acl) = elsewhere {
@@ -192,7 +195,7 @@ mod tests {
                 Operation::Read,
                 "o-1",
                 "denied by the ACL \"everybody may not read topic o-1\", which takes precedence over \
-                 allow ACLs. To remove it, run `ottla acl remove '*' read topic o-1 --deny`",
+                 allow ACLs. To remove it, run `ottla acl remove --deny '*' read topic o-1`",
             ),
             (
                 Operation::Write,

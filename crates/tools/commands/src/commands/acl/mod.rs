@@ -10,10 +10,13 @@ use serde_json::json;
 use self::syntax::{AclRow, ResourceArgs, principal};
 use crate::client::Cluster;
 use crate::client::admin::acls::{ANY_FILTER, exact_filter};
+use crate::client::admin::plan::Change;
 use crate::client::advice::OTTLA;
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::Out;
+use crate::runtime::block_on;
 use crate::shared::common::{Common, with_cluster};
+use crate::shared::consent::{Consent, LapsingConsent};
 
 const EXAMPLES: &str = "\
 An ACL has the form USER OPERATION TYPE NAME. The resource types are topic, group, txn
@@ -82,6 +85,8 @@ struct AddArgs {
     subject: ResourceArgs,
     #[command(flatten)]
     how: HostAndPermission,
+    #[command(flatten)]
+    consents: Consents,
     /// Check the ACL without adding it
     #[arg(long)]
     dry_run: bool,
@@ -95,6 +100,14 @@ struct HostAndPermission {
     /// The ACL denies the operations instead of allowing them
     #[arg(long)]
     deny: bool,
+}
+
+#[derive(Debug, clap::Args)]
+struct Consents {
+    #[command(flatten)]
+    once: Consent,
+    #[command(flatten)]
+    lapsing: LapsingConsent,
 }
 
 /// A filter that selects ACLs by user, operation and resource.
@@ -113,11 +126,76 @@ struct RemoveArgs {
     dry_run: bool,
     #[command(flatten)]
     how: HostAndPermission,
+    #[command(flatten)]
+    consents: Consents,
 }
 
 impl HostAndPermission {
     fn permission(&self) -> Permission {
         if self.deny { Permission::Deny } else { Permission::Allow }
+    }
+}
+
+impl Consents {
+    async fn check(&self, cluster: &Cluster, change: Change<'_>) -> Outcome {
+        self.once.check_with(&self.lapsing, cluster, &[change]).await
+    }
+}
+
+impl AddArgs {
+    fn acls(&self) -> Outcome<Vec<Acl>> {
+        let (host, permission) = (&self.how.host, self.how.permission());
+        syntax::new_acls(&self.user, &self.operations, &self.subject, host, permission)
+    }
+}
+
+impl RemoveArgs {
+    /// Returns the ACLs that the arguments name; `None` if they name only a user.
+    fn acls(&self) -> Outcome<Option<Vec<Acl>>> {
+        if let Some(operations) = &self.operations
+            && let Some(subject) = self.subject.known()
+        {
+            let operations = syntax::parse_any_operations(operations, subject.kind)?;
+            let (host, permission) = (&self.how.host, self.how.permission());
+            return syntax::acls(&self.user, operations, &subject, host, permission).map(Some);
+        }
+        if self.how.deny || self.how.host != "*" {
+            return Err(Failure::Usage(
+                "--deny and --host select one ACL; also give its operations and resource"
+                    .to_owned(),
+            ));
+        }
+        Ok(None)
+    }
+
+    fn user_filter(&self) -> Filter<'_> {
+        Filter { principal: Some(&self.user), ..ANY_FILTER }
+    }
+}
+
+impl AclArgs {
+    /// Describes the losses for which a provisioning line lacks consent.
+    pub(crate) fn unattended_losses(&self) -> Outcome<Vec<String>> {
+        let target = self.common.target()?;
+        block_on(async {
+            let mut cluster = Cluster::connect(target).await?;
+            Ok(match &self.command {
+                Command::Add(rule) => {
+                    rule.consents
+                        .lapsing
+                        .uncovered(&cluster, &[Change::AddAcls(&rule.acls()?)])
+                        .await
+                }
+                Command::Remove { rule, .. } => {
+                    let acls = match rule.acls()? {
+                        Some(acls) => acls,
+                        None => cluster.describe_acls(&rule.user_filter()).await?,
+                    };
+                    rule.consents.lapsing.uncovered(&cluster, &[Change::RemoveAcls(&acls)]).await
+                }
+                Command::List { .. } | Command::Why(_) => Vec::new(),
+            })
+        })?
     }
 }
 
@@ -127,7 +205,10 @@ pub(crate) fn run(args: &AclArgs) -> Outcome {
             list(user.as_deref(), about.as_deref(), cluster, out).await
         }
         Command::Add(rule) => add(rule, cluster, out).await,
-        Command::Remove { rule, execute } => remove_selected(rule, *execute, cluster, out).await,
+        Command::Remove { rule, execute } => match rule.acls()? {
+            Some(acls) => remove(rule, &acls, cluster, out).await,
+            None => remove_all(rule, *execute, cluster, out).await,
+        },
         Command::Why(args) => explain::run(args, cluster, out).await,
     })
 }
@@ -167,8 +248,8 @@ fn show(acls: &[Acl], out: &mut Out) -> Outcome {
 }
 
 async fn add(rule: &AddArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let (host, permission) = (&rule.how.host, rule.how.permission());
-    let acls = syntax::new_acls(&rule.user, &rule.operations, &rule.subject, host, permission)?;
+    let acls = rule.acls()?;
+    rule.consents.check(cluster, Change::AddAcls(&acls)).await?;
     if rule.dry_run {
         cluster.require_on_cluster(ottla_security::Operation::Alter).await?;
         print_error("ottla: this is a dry run, which adds nothing");
@@ -182,33 +263,11 @@ async fn add(rule: &AddArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     out.report(&json!(descriptions), || descriptions.join("\n"))
 }
 
-/// Removes the ACLs that `rule` names or, if it names only a user, all ACLs of that user.
-async fn remove_selected(
-    rule: &RemoveArgs,
-    execute: bool,
-    cluster: &mut Cluster,
-    out: &mut Out,
-) -> Outcome {
-    if let Some(operations) = &rule.operations
-        && let Some(subject) = rule.subject.known()
-    {
-        let operations = syntax::parse_any_operations(operations, subject.kind)?;
-        let permission = rule.how.permission();
-        let acls = syntax::acls(&rule.user, operations, &subject, &rule.how.host, permission)?;
-        return remove(&acls, rule.dry_run, cluster, out).await;
-    }
-    if rule.how.deny || rule.how.host != "*" {
-        return Err(Failure::Usage(
-            "--deny and --host select one ACL; also give its operations and resource".to_owned(),
-        ));
-    }
-    remove_all(&rule.user, execute, cluster, out).await
-}
-
-async fn remove(acls: &[Acl], dry_run: bool, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+async fn remove(rule: &RemoveArgs, acls: &[Acl], cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    rule.consents.check(cluster, Change::RemoveAcls(acls)).await?;
     let filters: Vec<_> = acls.iter().map(exact_filter).collect();
     let mut gone = Vec::new();
-    if dry_run {
+    if rule.dry_run {
         cluster.require_on_cluster(ottla_security::Operation::Alter).await?;
         for filter in &filters {
             gone.extend(cluster.describe_acls(filter).await?);
@@ -224,19 +283,25 @@ async fn remove(acls: &[Acl], dry_run: bool, cluster: &mut Cluster, out: &mut Ou
         )));
     }
     let descriptions: Vec<_> = gone.iter().map(syntax::describe_acl).collect();
-    let label = if dry_run { "Would remove: " } else { "Removed: " };
+    let label = if rule.dry_run { "Would remove: " } else { "Removed: " };
     out.report(&json!(descriptions), || {
         format!("{label}{}", descriptions.join(&format!("\n{label}")))
     })
 }
 
-async fn remove_all(user: &str, execute: bool, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let filter = Filter { principal: Some(user), ..ANY_FILTER };
+async fn remove_all(
+    rule: &RemoveArgs,
+    execute: bool,
+    cluster: &mut Cluster,
+    out: &mut Out,
+) -> Outcome {
+    let (user, filter) = (&rule.user, rule.user_filter());
     let found = cluster.describe_acls(&filter).await?;
     if found.is_empty() {
         let text = format!("no ACLs found for {user}; run `{OTTLA} acl list` to list ACLs");
         return Err(Failure::NotFound(text));
     }
+    rule.consents.check(cluster, Change::RemoveAcls(&found)).await?;
     if execute {
         cluster.delete_acls(&[filter]).await?;
     } else {

@@ -4,7 +4,7 @@ use ottla_protocol::ErrorCode;
 
 use super::hidden_topics;
 use super::voters::{Member, Quorum};
-use crate::client::advice::OTTLA;
+use crate::client::advice::{OTTLA, kafka_tool};
 use crate::client::{Cluster, topic_names};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
@@ -90,9 +90,10 @@ fn check_voter(args: &Args, quorum: &Quorum, voter: Member) -> Result<(), String
     if quorum.is_static() {
         return Err(format!(
             "node {node} is a voter of a static quorum (controller.quorum.voters), which cannot \
-             change. While all voters run, make it dynamic with `ottla kafka-features upgrade \
-             --feature kraft.version=1`; `ottla kafka-cluster unregister --id {node}` removes only \
-             the broker"
+             change. While all voters run, make it dynamic with `{} upgrade \
+             --feature kraft.version=1`; `{} --id {node}` removes only the broker",
+            kafka_tool("kafka-features"),
+            kafka_tool("kafka-cluster unregister")
         ));
     }
     if !args.allow_quorum_loss {

@@ -9,7 +9,8 @@ use serde_json::json;
 use super::group_not_found;
 use crate::client::Cluster;
 use crate::client::admin::reset::TopicScope;
-use crate::client::advice::OTTLA;
+use crate::client::advice::{OTTLA, kafka_tool};
+use crate::client::text::shell_word;
 use crate::failure::{Failure, Outcome, check, failed};
 use crate::io::output::Out;
 use crate::shared::dry_run;
@@ -94,7 +95,10 @@ async fn check_group(id: &str, topics: &[String], cluster: &mut Cluster) -> Outc
     let group = cluster.describe_any_group(id).await?;
     if group.kind == "share" && !topics.is_empty() {
         return Err(failed(format_args!(
-            "{id} is a share group; delete its offsets with `ottla kafka-share-groups --delete-offsets`"
+            "{id} is a share group; delete its offsets with `{} --delete-offsets --group={}{}`",
+            kafka_tool("kafka-share-groups"),
+            shell_word(id),
+            String::from_iter(topics.iter().map(|topic| format!(" --topic={}", shell_word(topic))))
         )));
     }
     let members = group.members;

@@ -2,19 +2,16 @@
 
 use std::path::PathBuf;
 
-use crate::client::admin::reset::{OffsetReset, ResetTarget};
+use crate::client::admin::reset::ResetTarget;
 use crate::failure::{Failure, Outcome};
 use crate::time::{parse_duration, parse_time};
-
-/// A greater number without a prefix could be a time in Unix seconds.
-const BARE_OFFSET_MAX: i64 = 999_999_999;
 
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 pub(super) struct Position {
     /// Position to reset the offsets to
-    #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = parse_to)]
-    to: Option<To>,
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+    to: Option<ResetTarget>,
     /// Same as --to earliest
     #[arg(long)]
     to_earliest: bool,
@@ -41,19 +38,10 @@ pub(super) struct Position {
     from_file: Option<PathBuf>,
 }
 
-#[derive(Debug, Clone)]
-enum To {
-    Number(i64),
-    Target(ResetTarget),
-}
-
 impl Position {
     pub(super) fn target(&self) -> Outcome<ResetTarget> {
         let given = [
-            self.to.clone().map(|to| match to {
-                To::Number(offset) => ResetTarget::Offset(offset),
-                To::Target(target) => target,
-            }),
+            self.to.clone(),
             self.to_earliest.then_some(ResetTarget::Earliest),
             self.to_latest.then_some(ResetTarget::Latest),
             self.to_current.then_some(ResetTarget::Current),
@@ -68,31 +56,5 @@ impl Position {
             .flatten()
             .next()
             .ok_or_else(|| Failure::Usage("specify a position with --to".to_owned()))
-    }
-
-    /// Rejects a bare number beyond every end offset. It may be a date, and clamping it would skip the backlog.
-    pub(super) fn check(&self, plan: &[OffsetReset]) -> Outcome {
-        match self.to {
-            Some(To::Number(number)) if plan.iter().all(|one| one.to < number) => {
-                Err(Failure::Usage(format!(
-                    "offset {number} is beyond the end of every selected partition; use --to latest, \
-                 or a time such as 2026-01-31T12:00"
-                )))
-            }
-            _ => Ok(()),
-        }
-    }
-}
-
-fn parse_to(text: &str) -> Result<To, String> {
-    match text.parse::<i64>() {
-        Ok(_) if text.starts_with(['+', '-']) => {
-            Err(format!("to move by {text} records, use shift:{text}"))
-        }
-        Ok(offset @ ..=BARE_OFFSET_MAX) => Ok(To::Number(offset)),
-        Ok(_) => Err(format!(
-            "{text} is ambiguous; use offset:{text}, or a time such as 2026-01-31T12:00"
-        )),
-        Err(_) => text.parse().map(To::Target),
     }
 }

@@ -1,18 +1,13 @@
 //! `ottla group reset`: previews or applies a reset of a group's offsets.
 
-use ottla_protocol::ErrorCode;
-use ottla_security::Operation;
 use serde_json::json;
 
 use super::position::Position;
 use crate::client::Cluster;
-use crate::client::admin::reset::{OffsetReset, TopicScope};
-use crate::client::admin::validate;
-use crate::client::advice::OTTLA;
-use crate::failure::{Failure, Outcome, failed};
+use crate::client::admin::reset::TopicScope;
+use crate::failure::{Failure, Outcome};
 use crate::io::offsets_file::{file_of, offsets_of};
 use crate::io::output::Out;
-use crate::shared::dry_run;
 
 pub(crate) const EXAMPLES: &str = "\
 Positions:
@@ -70,59 +65,29 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             ));
         }
     }
-    let moves = cluster.plan_offset_reset(&args.group, &args.topics, &to, offsets.as_ref()).await?;
-    if moves.is_empty() {
+    let plan = cluster.plan_reset(&args.group, &args.topics, &to, offsets.as_ref()).await?;
+    if plan.resets.is_empty() {
         return Err(Failure::NotFound(format!(
             "group {} has no committed offsets; specify topics with --topic",
             args.group
         )));
     }
-    validate::reset_group(&args.group, &moves).map_err(Failure::Usage)?;
-    args.position.check(&moves)?;
-    let repeated = cluster.count_repeated_tasks(&args.group, &moves).await?;
     if args.execute {
-        check_inactive(&args.group, cluster).await?;
-        // A coordinator commits the offsets of the permitted topics, even if it denies the others.
-        let has_several_topics = moves
-            .windows(2)
-            .any(|pair| matches!(pair, [a, b] if a.partition.topic != b.partition.topic));
-        if has_several_topics {
-            check_permissions(&args.group, &moves, cluster).await?;
-        }
-        cluster.apply_offset_reset(&args.group, &moves).await?;
+        plan.apply(cluster).await?;
     }
-    let rows = moves.iter().map(|one| {
+    let rows = plan.resets.iter().map(|one| {
         json!({
             "topic": one.partition.topic,
             "partition": one.partition.partition,
             "from": one.from,
             "to": one.to,
-            "note": one.note_with(repeated.get(&one.partition)),
+            "note": plan.note(one),
         })
     });
     out.rows(&["topic", "partition", "from", "to", "note"], rows.collect())?;
     if args.execute {
         return out.note("\nOffsets were reset.");
     }
-    check_inactive(&args.group, cluster).await?;
-    check_permissions(&args.group, &moves, cluster).await?;
+    plan.check(cluster).await?;
     out.note("\nNo offsets were reset: add --execute to reset them.")
-}
-
-async fn check_inactive(id: &str, cluster: &mut Cluster) -> Outcome {
-    match cluster.describe_any_group(id).await {
-        Ok(group) if !group.members.is_empty() => Err(failed(format_args!(
-            "cannot reset the offsets of {id}: the group has active members; stop them first; \
-             `{OTTLA} group describe` lists them"
-        ))),
-        Err(failure) if failure.code() != Some(ErrorCode::GroupIdNotFound) => Err(failure),
-        _ => Ok(()),
-    }
-}
-
-async fn check_permissions(id: &str, plan: &[OffsetReset], cluster: &mut Cluster) -> Outcome {
-    let mut topics: Vec<_> = plan.iter().map(|one| one.partition.topic.clone()).collect();
-    topics.dedup();
-    dry_run::check_group(cluster, id, Operation::Read).await?;
-    dry_run::check_topics(cluster, &topics, Operation::Read).await
 }

@@ -15,7 +15,7 @@ use ottla_tiered::metadata::{decode, encode, partition_for};
 use ottla_tiered::restore::Replay;
 
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
-use crate::client::advice::OTTLA;
+use crate::client::advice::{OTTLA, kafka_tool};
 use crate::client::consume::{Fetcher, Next, Sink};
 use crate::client::produce::{Producer, ProducerConfig};
 use crate::client::{Cluster, TopicPartition};
@@ -60,9 +60,9 @@ impl MetadataTopic {
     pub(super) fn check_complete(&self) -> Outcome {
         let Some(partition) = &self.trimmed else { return Ok(()) };
         Err(failed(format_args!(
-            "the first records of {partition} were deleted; delete that topic with `ottla kafka-topics \
-             --bootstrap-server HOST:PORT --delete --topic {TOPIC}`, and rebuild it with `{OTTLA} remote \
-             restore --all`"
+            "the first records of {partition} were deleted; delete that topic with `{} --delete --topic {TOPIC}`, \
+             and rebuild it with `{OTTLA} remote restore --all`",
+            kafka_tool("kafka-topics")
         )))
     }
 

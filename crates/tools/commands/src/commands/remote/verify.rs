@@ -13,7 +13,7 @@ use super::compare::Comparer;
 use super::metadata::MetadataTopic;
 use super::served::{self, Defects};
 use super::target::{Brokers, LiveTopic};
-use crate::client::advice::OTTLA;
+use crate::client::advice::{OTTLA, operands};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Out, show_bytes, table};
@@ -302,7 +302,7 @@ async fn check_partition(
     problems.extend(live.unnamed_offsets().iter().map(|it| {
         format!(
             "the cluster knows no segment for {it}; run `{OTTLA} remote restore {}`",
-            topic.name
+            operands(&[&topic.name])
         )
     }));
     Ok(PartitionReport::new(&name, live.served().count(), problems, live.forgotten().1.notes))

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use self::expiry::ExpiryCheck;
 use super::properties::PropertyArgs;
-use crate::client::advice::OTTLA;
+use crate::client::advice::{OTTLA, operands};
 use crate::client::produce::Producer;
 use crate::client::{Cluster, TopicPartition};
 use crate::client_properties::Client;
@@ -151,7 +151,7 @@ pub(crate) async fn run(
                 "topic {0} does not exist; create it with `{OTTLA} topic create {1}`, or run `{OTTLA} \
              topic list` to list topics",
                 args.topic,
-                crate::client::text::shell_word(&args.topic)
+                operands(&[&args.topic])
             )),
             other => other,
         })?;

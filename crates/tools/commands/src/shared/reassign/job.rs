@@ -9,7 +9,7 @@ use super::Options;
 use super::survey::{View, target, topics_of};
 use crate::client::TopicPartition;
 use crate::client::admin::reassignments::Assignment;
-use crate::client::advice::OTTLA;
+use crate::client::advice::{OTTLA, kafka_tool};
 use crate::failure::{Failure, Outcome};
 use crate::shared::messages::{list, warn};
 
@@ -127,8 +127,8 @@ impl Job {
         review.warn_of(
             WarningKind::SharedRack,
             &crowded,
-            "will have several replicas in one rack, because another rack has no eligible broker; \
-             run `ottla cluster balance` when it has one",
+            &format!("will have several replicas in one rack, because another rack has no eligible broker; \
+             run `{OTTLA} cluster balance` when it has one"),
         );
         if self.goal == Goal::Balance {
             review.warn_of_dead_brokers(layout);
@@ -350,7 +350,8 @@ impl Reason {
             }
             Self::Planner(obstacle @ Obstacle::Offline) => format!(
                 "{obstacle}; start a broker that holds an in-sync replica, or accept data loss with \
-                 `ottla kafka-leader-election --election-type unclean` or by deleting the topic"
+                 `{} --election-type unclean --topic TOPIC --partition N` or by deleting the topic",
+                kafka_tool("kafka-leader-election")
             ),
             Self::Planner(obstacle @ Obstacle::MinIsr { remaining, .. }) => format!(
                 "{obstacle}; wait for the replicas to catch up, run `{OTTLA} topic alter TOPIC -c \

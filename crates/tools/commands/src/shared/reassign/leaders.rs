@@ -6,6 +6,7 @@ use ottla_metadata::planner::{BrokerState, Layout};
 
 use super::survey::Status;
 use crate::client::admin::partitions::ElectionType;
+use crate::client::advice::kafka_tool;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome};
 use crate::shared::messages::list;
@@ -44,8 +45,9 @@ pub(super) async fn elect(
             let why = rejection.map_or(String::new(), |failure| format!(" ({failure})"));
             return Err(Failure::Failed(format!(
                 "the replicas are in place, but the preferred leaders of {} were not elected{why}; \
-                 run `ottla kafka-leader-election --election-type preferred`",
-                list(&waiting)
+                 run `{} --election-type preferred --all-topic-partitions`",
+                list(&waiting),
+                kafka_tool("kafka-leader-election")
             )));
         }
         for chunk in waiting.chunks(ELECTIONS_PER_REQUEST) {

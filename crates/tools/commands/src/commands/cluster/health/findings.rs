@@ -3,6 +3,7 @@
 use ottla_health::{Assessment, Finding, Severity};
 use serde_json::{Value, json};
 
+use crate::client::advice::with_selection;
 use crate::client::text::escape;
 use crate::shared::messages::list;
 
@@ -37,7 +38,7 @@ pub(super) fn text(assessment: &Assessment) -> String {
         text.extend(clients.iter().map(|(_, finding)| client_line(assessment, finding)));
         text.extend(remedy("  ", first));
     }
-    text
+    with_selection(&text)
 }
 
 /// The findings that repeat no other, with their indexes.
@@ -84,8 +85,8 @@ pub(super) fn values(assessment: &Assessment) -> Vec<Value> {
             "nodes": finding.nodes,
             "partitions": finding.partitions.iter().map(ToString::to_string).collect::<Vec<_>>(),
             "partition_count": finding.partition_count,
-            "message": finding.summary(),
-            "remedy": finding.remedy,
+            "message": with_selection(&finding.summary()),
+            "remedy": with_selection(finding.remedy),
             "effect_of": assessment.explanation(finding),
             "repeats": assessment.repetition_of(at),
             "about_client": finding.is_about_client(),

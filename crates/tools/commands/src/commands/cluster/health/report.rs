@@ -10,7 +10,7 @@ use ottla_health::{
 use serde_json::{Value, json};
 
 use super::{findings, versions};
-use crate::client::advice::OTTLA;
+use crate::client::advice::{OTTLA, with_selection};
 use crate::client::text::escape;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Out, show_bytes, table};
@@ -32,7 +32,7 @@ pub(super) fn show(node: Option<i32>, snapshot: &Snapshot, out: &mut Out) -> Out
         return Err(Failure::NotFound(format!("node {node} does not exist; known nodes: {known}")));
     };
     let is_safe = is_safe_to_stop(node, impact, cluster);
-    let obstacle = restart::obstacle(cluster, node).map(|it| escape(it.message).to_string());
+    let obstacle = restart::obstacle(cluster, node).map(|it| with_selection(&escape(it.message)));
     let warning = obstacle.as_ref().map(|why| format!("\nWarning: {why}")).unwrap_or_default();
     out.report(&node_value(node, impact, snapshot), || {
         if !is_safe {
@@ -63,7 +63,7 @@ fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
     let partition_lines = faults(cluster)
         .filter(|(part, _)| !part.is_only_moving())
         .map(|(part, state)| line(part, state));
-    let problems: Vec<_> = summaries.chain(partition_lines).collect();
+    let problems: Vec<_> = summaries.map(|it| with_selection(&it)).chain(partition_lines).collect();
     let fault_values = faults(cluster).map(|(part, state)| fault_value(part, state));
     let nodes = impacts.iter().map(|(node, impact)| node_value(*node, impact, snapshot));
     let value = json!({

@@ -9,6 +9,7 @@ use serde::{Serialize, Serializer};
 use serde_json::json;
 
 use super::groups::GroupOffset;
+use crate::client::advice::with_selection;
 use crate::failure::Outcome;
 use crate::io::output::{Out, table};
 
@@ -166,7 +167,10 @@ impl Report {
             (self.is_dry_run, "Nothing was changed: this was a dry run."),
         ];
         lines.extend(
-            closing.into_iter().filter(|(applies, _)| *applies).map(|(_, line)| line.to_owned()),
+            closing
+                .into_iter()
+                .filter(|(applies, _)| *applies)
+                .map(|(_, line)| with_selection(line)),
         );
         lines.join("\n")
     }

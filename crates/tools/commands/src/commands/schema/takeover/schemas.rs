@@ -7,7 +7,7 @@ use ottla_server::OfflineRegistry;
 use serde_json::Value;
 
 use super::{Check, Pair};
-use crate::client::advice::OTTLA;
+use crate::client::advice::{OTTLA, operands};
 use crate::commands::schema::inventory::{Inventory, Slot, Version, context_of, is_same};
 use crate::commands::schema::path;
 use crate::commands::schema::rest::{Rest, parse_deadline};
@@ -122,11 +122,14 @@ impl<'a> Pair<'a> {
                 let own = format!("compatibility/{}", slot.path());
                 if !new.is_success() && self.old.send("POST", &own, &version.content)?.status != 422
                 {
-                    let scope =
-                        if context.is_empty() { String::new() } else { format!(" {context}") };
+                    let scope = if context.is_empty() {
+                        String::new()
+                    } else {
+                        format!(" {}", operands(&[&context]))
+                    };
                     check.differs(
                         format!("a schema like {slot} would be rejected as {role}: {}", new.message()),
-                        &format!("if the version parses, run `{OTTLA} schema config{scope} --validate-new-schemas false` after the switch"),
+                        &format!("if the version parses, run `{OTTLA} schema config --validate-new-schemas false{scope}` after the switch"),
                     );
                     break;
                 }

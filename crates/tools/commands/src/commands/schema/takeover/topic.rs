@@ -9,7 +9,7 @@ use super::Check;
 use super::server::TOPIC;
 use crate::client::admin::configs::{ConfigResource, ConfigType};
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
-use crate::client::advice::OTTLA;
+use crate::client::advice::{OTTLA, operands};
 use crate::client::consume::{Fetcher, Next, Sink};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Outcome, failed};
@@ -72,7 +72,7 @@ pub(super) async fn check(cluster: &mut Cluster, name: &str) -> Outcome<Check> {
             let verb = if is_own { "has" } else { "inherits" };
             check.differs(
                 format!("{name} {verb} {key}={value}, so it can lose schemas"),
-                &format!("run `{OTTLA} config set topic {name} {key}={wanted}`"),
+                &format!("run `{OTTLA} config set topic {} {key}={wanted}`", operands(&[name])),
             );
         }
     }

@@ -90,7 +90,7 @@ pub(crate) struct Args {
     /// Write to a compacted topic, where an old record replaces the newer value of its key
     #[arg(long)]
     allow_compacted: bool,
-    /// Without the original, write a dead letter's own copy even if it may lack headers or fields, or be aborted
+    /// Accept deleted dead letters, and without the original write a dead letter's own copy even if it may be altered or aborted
     #[arg(long)]
     allow_loss: bool,
     /// Write dead letters that a run with another --to, --where or decoding may have written already
@@ -172,5 +172,9 @@ pub(crate) async fn run(
         signal: Box::pin(until_signal(std::future::pending())),
     };
     let transferred = transfer.run().await;
-    report.finish(progress.remaining(), transferred.and(check_repeats()), out)
+    report.finish(
+        progress.remaining(),
+        transferred.and(check_repeats()).and(progress.check_deleted(args)),
+        out,
+    )
 }

@@ -10,9 +10,8 @@ use super::Args;
 use super::written::Written;
 use crate::client::admin::groups::CommittedOffset;
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
-use crate::client::advice::OTTLA;
+use crate::client::advice::{OTTLA, operands};
 use crate::client::consume::RangeReader;
-use crate::client::text::shell_word;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, failed};
 use crate::shared::messages::warn;
@@ -32,6 +31,8 @@ pub(super) struct Progress {
     written: BTreeMap<TopicPartition, Written>,
     /// The number of offsets from the first open transactions on.
     unstable: i64,
+    /// The number of offsets that were deleted before a redrive reached them.
+    deleted: i64,
 }
 
 impl Progress {
@@ -57,6 +58,7 @@ impl Progress {
         let ends = cluster.list_offsets(&latest, ISOLATION).await?;
         let mut pending = BTreeMap::new();
         let mut unstable = 0;
+        let mut deleted = 0;
         for partition in partitions {
             let bounds =
                 starts.get(&partition).copied().zip(ends.get(&partition).copied().flatten());
@@ -67,11 +69,12 @@ impl Progress {
             if next > end {
                 return Err(failed(format_args!(
                     "the progress in {partition} is at offset {next}, beyond its end offset {end}; move it back with \
-                     `{OTTLA} group reset {}`",
-                    shell_word(&group)
+                     `{OTTLA} group reset --to POSITION {}`",
+                    operands(&[&group])
                 )));
             }
             warn_of_deleted(&partition, start - next);
+            deleted += (start - next).max(0);
             if let Some(hidden) =
                 high_watermarks.get(&partition).map(|it| it - end).filter(|it| *it > 0)
             {
@@ -84,7 +87,7 @@ impl Progress {
             pending.insert(partition, next.max(start)..end);
         }
         let written = committed.iter().map(|(at, it)| (at.clone(), Written::of(it))).collect();
-        Ok(Self { group, pending, written, unstable })
+        Ok(Self { group, pending, written, unstable, deleted })
     }
 
     pub(super) fn reader(partition: &TopicPartition, offsets: &Range<i64>) -> RangeReader {
@@ -102,6 +105,24 @@ impl Progress {
         if let Some(offsets) = self.pending.get_mut(partition) {
             offsets.start = offset;
         }
+    }
+
+    /// Notes that this many offsets were deleted during the run.
+    pub(super) fn add_deleted(&mut self, partition: &TopicPartition, offsets: i64) {
+        warn_of_deleted(partition, offsets);
+        self.deleted += offsets.max(0);
+    }
+
+    /// Fails if dead letters may have been deleted unwritten, and the user has not accepted that.
+    pub(super) fn check_deleted(&self, args: &Args) -> Outcome {
+        if self.deleted == 0 || args.allow_loss {
+            return Ok(());
+        }
+        Err(failed(format_args!(
+            "{} offset(s) of {} were deleted before a redrive reached them; raise the topic's retention, or \
+             accept such losses with --allow-loss",
+            self.deleted, args.topic
+        )))
     }
 
     /// See [`Written::add`].
@@ -145,7 +166,7 @@ fn is_group_of(group: &str, topic: &str) -> bool {
     })
 }
 
-pub(super) fn warn_of_deleted(partition: &TopicPartition, offsets: i64) {
+fn warn_of_deleted(partition: &TopicPartition, offsets: i64) {
     if offsets > 0 {
         warn(&format!(
             "warning: {offsets} offset(s) of {partition} were deleted before a redrive reached them"

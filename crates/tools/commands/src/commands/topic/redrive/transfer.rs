@@ -10,7 +10,7 @@ use ottla_protocol::records::Record;
 use super::Args;
 use super::letter::{self, Origin};
 use super::originals::Originals;
-use super::progress::{Progress, warn_of_deleted};
+use super::progress::Progress;
 use super::repeats::Repeats;
 use super::report::{Problem, Report};
 use super::restore::{Case, Restored, Source, Verdict};
@@ -80,7 +80,7 @@ impl Transfer<'_> {
         while self.report.left() > 0
             && let Some(letters) = reader.next(self.cluster).await?
         {
-            warn_of_deleted(partition, std::mem::take(&mut reader.deleted));
+            self.progress.add_deleted(partition, std::mem::take(&mut reader.deleted));
             for chunk in letters.chunks(chunk_len) {
                 (&mut self.signal).now_or_never().transpose()?;
                 let written_before = self.report.written;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use super::Run;
 use crate::client::TopicPartition;
 use crate::client::admin::reassignments::Assignment;
+use crate::client::advice::kafka_tool;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::show_bytes;
 use crate::shared::messages::{list, say};
@@ -140,10 +141,12 @@ impl Run<'_> {
             let own_rate = if is_own { self.rate() } else { None };
             let why = progress.explain(&sample, own_rate);
             let hint = if is_own {
-                ""
+                String::new()
             } else {
-                ". This command did not start it; cancel it with `ottla \
-                     kafka-reassign-partitions --cancel`"
+                let tool = kafka_tool("kafka-reassign-partitions");
+                format!(
+                    ". This command did not start it; cancel it with `{tool} --cancel --reassignment-json-file PLAN`"
+                )
             };
             let time = show_duration(i64::try_from(stalled.as_millis()).unwrap_or(i64::MAX));
             return Err(Failure::Failed(format!(
