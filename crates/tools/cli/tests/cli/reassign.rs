@@ -1,7 +1,7 @@
 //! Drain, balance, replication factor changes and node replacement on clusters with racks and failures.
 
 use crate::support::nodes::Nodes;
-use crate::support::{run_command, until};
+use crate::support::{AUTHORIZER, run_command, until};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -260,6 +260,21 @@ fn a_user_without_access_to_topic_configs_plans_and_adds_replicas() {
     for line in ["topic replicas 3 shown --dry-run", "cluster drain 3"] {
         until(line, || nodes.ask(line).err.contains("not authorized to Alter the cluster"));
     }
+}
+
+#[test]
+fn the_drain_of_a_dead_broker_fails_while_acls_may_hide_its_replicas() {
+    let settings = AUTHORIZER.map(|(key, value)| format!("{key}={value}\n")).concat();
+    let mut nodes = Nodes::start("drain-hidden", &[(BOTH, ""), ("broker", "")], &settings);
+    nodes.ok("kafka-topics --create --topic secret --replica-assignment 2");
+    nodes.ok("acl add bob read topic secret");
+    nodes.process(2).stop();
+    until("the ACL", || !nodes.ok("topic list").contains("secret"));
+    for line in ["cluster drain 2", "cluster drain 2 --execute"] {
+        assert_has(&nodes.exits(1, line), "lacks Describe on topic secret");
+    }
+    // A running broker lists its replicas.
+    nodes.ok("cluster drain 1");
 }
 
 #[test]

@@ -10,6 +10,7 @@ pub(crate) mod cordon;
 pub(crate) mod dry_run;
 pub(crate) mod findings;
 pub(crate) mod health;
+pub(crate) mod hidden_topics;
 pub(crate) mod messages;
 pub(crate) mod node_config;
 pub(crate) mod optional;

@@ -49,7 +49,11 @@ impl Nodes {
     }
 
     /// Formats and starts the nodes, each with the log directories `a` (also for metadata) and `b`.
-    fn start(name: &str, nodes: &[(&'static str, &'static str)], settings: &str) -> Self {
+    pub(crate) fn start(
+        name: &str,
+        nodes: &[(&'static str, &'static str)],
+        settings: &str,
+    ) -> Self {
         let mut cluster = Self {
             dir: scratch(name),
             nodes: nodes.to_vec(),

@@ -1,7 +1,6 @@
 //! `ottla cluster`: inspects the cluster, and drains, balances, repairs and removes nodes.
 
 mod health;
-mod hidden_topics;
 mod info;
 mod reassign;
 mod remove;

@@ -2,7 +2,6 @@
 
 use ottla_protocol::ErrorCode;
 
-use super::hidden_topics;
 use super::voters::{Member, Quorum};
 use crate::client::advice::OTTLA;
 use crate::client::{Cluster, topic_names};
@@ -11,6 +10,7 @@ use crate::io::output::Out;
 use crate::shared::cordon;
 use crate::shared::messages::warn;
 use crate::shared::requests::retry;
+use crate::shared::{cordon, hidden_topics};
 
 pub(super) const EXAMPLES: &str = "\
 Drain and stop the node first. If the command fails, run it again to resume.

@@ -37,6 +37,8 @@ pub(crate) struct Review {
     blocked: BTreeMap<Reason, Vec<TopicPartition>>,
     /// The topics that the goal may concern, but that this client may not describe.
     denied: Vec<String>,
+    /// Further topics that a drain may concern; see [`View::hidden`].
+    hidden: Option<String>,
 }
 
 /// A drawback of a plan that does not block it.
@@ -139,6 +141,7 @@ impl Job {
             }
         }
         review.denied = self.denied_topics(view);
+        review.hidden.clone_from(&view.hidden);
         review
     }
 
@@ -216,7 +219,7 @@ impl Job {
 
 impl Review {
     pub(super) fn is_blocked(&self) -> bool {
-        !self.blocked.is_empty() || !self.denied.is_empty()
+        !self.blocked.is_empty() || !self.denied.is_empty() || self.hidden.is_some()
     }
 
     /// Prints the warnings and the blocked partitions of a plan that is only shown.
@@ -229,6 +232,7 @@ impl Review {
     pub(super) fn reject(&self, view: &View, consequence: &str) -> Failure {
         self.problems(&view.layout).iter().for_each(|problem| warn(problem));
         let what = match self.blocked.values().map(Vec::len).sum() {
+            0 if self.denied.is_empty() => "the topics that ACLs may hide".to_owned(),
             0 => format!("{} topic(s)", self.denied.len()),
             count => format!("{count} partition(s)"),
         };
@@ -245,6 +249,12 @@ impl Review {
                 "{}: this user may not describe the topic; grant it Describe, DescribeConfigs and \
                  AlterConfigs on all topics",
                 list(&self.denied)
+            ));
+        }
+        if let Some(hidden) = &self.hidden {
+            problems.push(format!(
+                "a drained broker may keep replicas: it is down or has an offline log directory, and the user lacks \
+                 Describe on {hidden}; run the command as a user who may describe all topics"
             ));
         }
         problems

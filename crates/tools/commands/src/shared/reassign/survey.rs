@@ -15,6 +15,7 @@ use crate::client::admin::log_dirs::logs_in;
 use crate::client::admin::reassignments::PartitionReassignment;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Outcome, check};
+use crate::shared::hidden_topics;
 use crate::shared::requests::{is_topic_denied, probe, retry};
 
 const MIN_ISR: &str = "min.insync.replicas";
@@ -37,6 +38,8 @@ pub(crate) struct View {
     pub(super) status: Status,
     /// The topics that brokers store but this client may not describe, with those brokers.
     pub(super) denied: BTreeMap<String, BTreeSet<i32>>,
+    /// The topics that ACLs may hide on a drained broker which cannot list all its replicas.
+    pub(super) hidden: Option<String>,
 }
 
 impl Status {
@@ -64,10 +67,14 @@ impl View {
         let mut layout = Layout { brokers: brokers(cluster).await?, partitions: Vec::new() };
         let mut sizes: BTreeMap<TopicPartition, u64> = BTreeMap::new();
         let mut stored: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
+        let mut fully_listed = BTreeSet::new();
         // Read the sizes first: a frozen broker delays this step, and the assignment must be fresh.
         for (id, broker) in &mut layout.brokers {
             let Some(response) = log_dirs(cluster, *id, None).await? else { continue };
             (broker.state, broker.disks) = state_and_disks(&response.results);
+            if response.results.iter().all(|dir| dir.error_code == 0) {
+                fully_listed.insert(*id);
+            }
             let logs = response.results.iter().flat_map(logs_in);
             for (partition, log) in logs.filter(|(_, log)| !log.is_future_key) {
                 stored.entry(partition.topic.clone()).or_default().insert(*id);
@@ -86,6 +93,10 @@ impl View {
         }
         let mut names = topics_of(status.partitions.keys());
         stored.retain(|topic, _| names.binary_search(topic).is_err());
+        let mut hidden = None;
+        if matches!(&job.goal, Goal::Drain(ids) if !ids.is_subset(&fully_listed)) {
+            hidden = retry(cluster, async |c| hidden_topics::find(&names, c).await).await?;
+        }
         if let Goal::ReplicationFactor { topics, .. } = &job.goal {
             names.retain(|name| topics.contains(name));
             stored.clear();
@@ -109,7 +120,7 @@ impl View {
                 is_reassigning: ongoing.is_some(),
             });
         }
-        Ok(Self { layout, status, denied: denied(cluster, stored).await? })
+        Ok(Self { layout, status, denied: denied(cluster, stored).await?, hidden })
     }
 }
 

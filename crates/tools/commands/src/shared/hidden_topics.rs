@@ -16,7 +16,7 @@ const PROBE: &str = ".-acl-probe";
 ///
 /// The same ACLs apply to any topic as to one of these: a name in an ACL, a name with an ACL's prefix, or an unrelated
 /// name. So the broker's own decisions on those cover all topics.
-pub(super) async fn find(visible: &[String], cluster: &mut Cluster) -> Outcome<Option<String>> {
+pub(crate) async fn find(visible: &[String], cluster: &mut Cluster) -> Outcome<Option<String>> {
     let filter = Filter { resource_type: ResourceType::Topic.code(), ..ANY_FILTER };
     let acls = match cluster.describe_acls(&filter).await {
         Err(failure) if failure.code() == Some(ErrorCode::SecurityDisabled) => return Ok(None),
