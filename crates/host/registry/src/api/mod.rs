@@ -97,13 +97,23 @@ impl Reply {
     fn after(self, change: Change) -> Self {
         Self { change: Some(change), is_lasting: false, ..self }
     }
+
+    /// The reply to a dry run, whose body has the change and the response that would follow it.
+    fn described(self) -> Self {
+        let change = self.change.as_ref().map(|Change { action, subject, detail, .. }| {
+            json!({"action": action, "subject": subject, "detail": detail})
+        });
+        let response: Value = serde_json::from_slice(&self.body).unwrap_or_default();
+        Self { body: to_json(&json!({"change": change, "response": response})), ..self }
+    }
 }
 
 impl Call<'_> {
     pub(crate) fn handle(&self) -> Result<Reply> {
         let method = &*self.request.method;
         if let Some(handler) = self.route(method) {
-            return handler();
+            let reply = handler()?;
+            return Ok(if self.request.is_dry_run { reply.described() } else { reply });
         }
         if ["GET", "POST", "PUT", "DELETE"].into_iter().any(|other| self.route(other).is_some()) {
             fail!(MethodNotAllowed, "this path does not support {method}");

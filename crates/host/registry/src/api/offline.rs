@@ -62,6 +62,9 @@ impl OfflineRegistry {
     ) -> (u16, Vec<u8>) {
         let result = Request::new(method, target, body.into()).and_then(|request| {
             let reply = self.call(&request, is_late).handle()?;
+            if request.is_dry_run {
+                return Ok((200, reply.body));
+            }
             for record in reply.change.into_iter().flat_map(|change| change.records) {
                 self.replay(&record.key, &record.value.unwrap_or_default(), 0)
                     .map_err(|cause| error!(Internal, "{cause}"))?;

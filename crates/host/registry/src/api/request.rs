@@ -8,16 +8,19 @@ use serde::de::DeserializeOwned;
 
 use crate::error::{Result, error, fail};
 
+const DRY_RUN_PREFIX: [&str; 2] = ["ottla", "dry-run"];
 const URL_PARTS_MAX: usize = 100;
 /// The limit on a body's JSON values. The schema is one string among them.
 const BODY_ITEMS_MAX: usize = 20_000;
 
 pub(crate) struct Request {
     pub(crate) method: String,
-    /// The segments after any prefix `/contexts/NAME`.
+    /// The segments after the optional prefixes `/contexts/NAME` and `/ottla/dry-run`.
     pub(crate) path: Vec<String>,
     /// The context in that prefix.
     pub(super) context: Option<String>,
+    /// Whether the path had the prefix `/ottla/dry-run`. Unlike a parameter, no other registry can ignore that.
+    pub(crate) is_dry_run: bool,
     query: Vec<(String, String)>,
     pub(crate) body: Bytes,
 }
@@ -48,9 +51,11 @@ impl Request {
             _ => None,
         };
         path.drain(..if context.is_some() { 2 } else { 0 });
+        let is_dry_run = path.iter().take(DRY_RUN_PREFIX.len()).eq(DRY_RUN_PREFIX);
+        path.drain(..if is_dry_run { DRY_RUN_PREFIX.len() } else { 0 });
         let query = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
         let method = if method == "HEAD" { "GET" } else { method };
-        Ok(Self { method: method.to_owned(), path, context, query, body })
+        Ok(Self { method: method.to_owned(), path, context, is_dry_run, query, body })
     }
 
     /// Whether this is a lookup by id or GUID that needs no parsing.

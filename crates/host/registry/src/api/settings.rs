@@ -216,7 +216,8 @@ pub(super) fn put_mode(call: &Call<'_>) -> Result<Reply> {
             .iter()
             .try_for_each(|version| call.authorize(Operation::Delete, &version.slot.subject))?;
         records = delete::purge(call, &versions)?;
-        detail = format!("{new}, which permanently deleted {} version(s)", versions.len());
+        let verb = if call.request.is_dry_run { "deletes" } else { "deleted" };
+        detail = format!("{new}, which permanently {verb} {} version(s)", versions.len());
     }
     let fields = Object::from_iter([("mode".to_owned(), new.into())]);
     let record = Record::setting(Key::Mode, &subject, fields.clone());

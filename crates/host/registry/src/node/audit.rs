@@ -47,7 +47,7 @@ pub(super) fn result(
             (AuditKind::Authorization, AuditOutcome::Denied, None, describe(message))
         }
         // The message of a rejection may quote the schema.
-        Err(Error { code, message }) if request.is_change() => {
+        Err(Error { code, message }) if request.is_change() && !request.is_dry_run => {
             let reason =
                 if code.status() < 500 { &format!("error code {}", *code as u16) } else { message };
             (AuditKind::Change, AuditOutcome::Failure, None, describe(reason))

@@ -206,6 +206,10 @@ impl Registry {
         if plan.reply.change.is_none() {
             return Ok(plan.reply);
         }
+        if job.request.is_dry_run {
+            self.writer.check(&plan.replica, deadline).await?;
+            return Ok(Reply { change: None, ..plan.reply });
+        }
         let mut plan = Some(plan);
         if self.writer.is_busy() {
             // The change ahead will outdate this plan, which would only hold memory in the queue.

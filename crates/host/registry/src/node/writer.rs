@@ -12,7 +12,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::append_condition::CONDITION_FAILED;
 use ottla_protocol::ids::Timestamp;
 use ottla_protocol::records::{self, BatchBuilder, BatchOptions, Compression};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::brokers::check;
@@ -76,22 +76,7 @@ impl Writer {
         deadline: Instant,
     ) -> Result<Reply> {
         let Topic { broker, name } = &self.topic;
-        if self.topic.is_mirror() {
-            fail!(
-                NotPermitted,
-                "this registry is read-only, because {name} is a mirror topic; send changes to the source's registry, \
-                 or promote the topic with `ottla mirror promote`"
-            );
-        }
-        if self.topic.is_read_only() {
-            fail!(
-                NotPermitted,
-                "this registry is read-only; send changes to the primary, or unset ottla.schema.registry.read.only"
-            );
-        }
-        let Ok(mut rivals) = timeout_at(deadline, self.rivals.lock()).await else {
-            fail!(Timeout, "earlier changes are still being written to topic {name}; try again")
-        };
+        let mut rivals = self.admit(deadline).await?;
         let stamp = Stamp { node: broker.node_id(), token: broker.env().random() };
         let obstacle = "its leader did not respond".to_owned();
         let mut commit = Commit {
@@ -111,11 +96,7 @@ impl Writer {
                     _ => planner(replica).await?,
                 };
                 let Some(change) = &plan.reply.change else { return Ok(plan.reply) };
-                let checked =
-                    self.topic.check_policy().and(rivals.check(&self.topic, &plan.replica).await);
-                checked.map_err(|reason| {
-                    error!(NotPermitted, "Ottla does not write to topic {name}, because {reason}")
-                })?;
+                self.check_topic(&mut rivals, &plan.replica).await?;
                 commit.attempt(&plan.replica, &change.records).await?;
                 last = Some(plan);
             }
@@ -123,6 +104,42 @@ impl Writer {
         timeout_at(deadline, attempts).await.unwrap_or_else(|_| {
             let obstacle = reader.failure(Duration::ZERO).unwrap_or(commit.obstacle);
             fail!(Timeout, "failed to write to topic {name} in time: {obstacle}. The change may still take effect")
+        })
+    }
+
+    /// Fails as [`Self::commit`] would before its first append.
+    pub(super) async fn check(&self, replica: &Replica, deadline: Instant) -> Result<()> {
+        let mut rivals = self.admit(deadline).await?;
+        self.check_topic(&mut rivals, replica).await
+    }
+
+    /// Waits for the earlier changes. Fails if the registry is read-only.
+    async fn admit(&self, deadline: Instant) -> Result<MutexGuard<'_, Rivals>> {
+        let name = &self.topic.name;
+        if self.topic.is_mirror() {
+            fail!(
+                NotPermitted,
+                "this registry is read-only, because {name} is a mirror topic; send changes to the source's registry, \
+                 or promote the topic with `ottla mirror promote`"
+            );
+        }
+        if self.topic.is_read_only() {
+            fail!(
+                NotPermitted,
+                "this registry is read-only; send changes to the primary, or unset ottla.schema.registry.read.only"
+            );
+        }
+        let Ok(rivals) = timeout_at(deadline, self.rivals.lock()).await else {
+            fail!(Timeout, "earlier changes are still being written to topic {name}; try again")
+        };
+        Ok(rivals)
+    }
+
+    async fn check_topic(&self, rivals: &mut Rivals, replica: &Replica) -> Result<()> {
+        let name = &self.topic.name;
+        let checked = self.topic.check_policy().and(rivals.check(&self.topic, replica).await);
+        checked.map_err(|reason| {
+            error!(NotPermitted, "Ottla does not write to topic {name}, because {reason}")
         })
     }
 

@@ -1,14 +1,19 @@
 //! `ottla schema`: manages the built-in schema registry, or any other with Confluent's API.
 
+mod change;
 mod import;
 mod inventory;
 mod rest;
 mod source;
 mod takeover;
 
+use std::time::Duration;
+
 use ottla_schema::records::{Client, encode_subject};
 use serde_json::{Map, Value, json};
 
+use self::change::{Change, DryRun};
+use self::inventory::describe_scope;
 use crate::client::incompatibility;
 use crate::failure::{Outcome, failed};
 use crate::io::output::{Out, array, cell};
@@ -67,27 +72,40 @@ enum Command {
     },
     /// Register a schema as a new version, unless the subject already has that schema
     #[command(after_help = EXAMPLES)]
-    Register(SchemaFile),
+    Register(RegisterArgs),
     /// Check whether a schema is compatible; exit with 1 if not
     Check(SchemaFile),
     /// Find the version under which a subject has the given schema
     Lookup(SchemaFile),
     /// Soft-delete a subject or one version; clients can still fetch the schemas by ID
-    Delete {
-        /// Subject name
-        subject: String,
-        /// Version number [default: all]
-        #[arg(value_name = "VERSION")]
-        number: Option<u32>,
-        /// Permanently delete a soft-deleted subject or version; records that use its schema ID may
-        /// become undecodable
-        #[arg(long)]
-        permanent: bool,
-    },
+    Delete(DeleteArgs),
     /// Show or change the compatibility settings
     Config(ConfigArgs),
     /// Show or change the mode
     Mode(ModeArgs),
+}
+
+#[derive(Debug, clap::Args)]
+struct RegisterArgs {
+    #[command(flatten)]
+    file: SchemaFile,
+    #[command(flatten)]
+    mode: DryRun,
+}
+
+#[derive(Debug, clap::Args)]
+struct DeleteArgs {
+    /// Subject name
+    subject: String,
+    /// Version number [default: all]
+    #[arg(value_name = "VERSION")]
+    number: Option<u32>,
+    /// Permanently delete a soft-deleted subject or version; records that use its schema ID may
+    /// become undecodable
+    #[arg(long)]
+    permanent: bool,
+    #[command(flatten)]
+    mode: DryRun,
 }
 
 #[derive(Debug, clap::Args)]
@@ -98,6 +116,8 @@ struct Scope {
     /// Remove the setting, so that it is inherited
     #[arg(long)]
     reset: bool,
+    #[command(flatten)]
+    mode: DryRun,
 }
 
 #[derive(Debug, clap::Args)]
@@ -134,7 +154,7 @@ struct ModeArgs {
 pub(crate) fn run(args: &SchemaArgs) -> Outcome {
     let mut out = Out::new(args.common.output);
     let result = match &args.job {
-        Job::Request(command) => execute(command, &connect(args)?, &mut out),
+        Job::Request(command) => execute(command, connect(args)?, args.common.timeout(), &mut out),
         Job::CheckTakeover(check) => takeover::run(check, &args.common),
         Job::Import(import) => import::run(import, connect(args)?, args.common.timeout(), &mut out),
     };
@@ -152,55 +172,27 @@ fn connect(args: &SchemaArgs) -> Outcome<Client> {
     block_on(args.registry.connect(&settings, &target))?
 }
 
-fn execute(command: &Command, client: &Client, out: &mut Out) -> Outcome {
+fn execute(command: &Command, client: Client, timeout: Duration, out: &mut Out) -> Outcome {
     let upper = |text: &Option<String>| text.as_deref().map(str::to_uppercase);
     match command {
-        Command::List { subject, deleted } => list(client, subject.as_deref(), *deleted, out),
+        Command::List { subject, deleted } => list(&client, subject.as_deref(), *deleted, out),
         Command::Get { subject, number, id } => {
             let version = number.map_or_else(|| "latest".to_owned(), |number| number.to_string());
             let by_subject =
                 format!("{}/versions/{version}", path(subject.as_deref().unwrap_or_default()));
-            let found = get(client, &id.map_or(by_subject, |id| format!("schemas/ids/{id}")))?;
+            let found = get(&client, &id.map_or(by_subject, |id| format!("schemas/ids/{id}")))?;
             out.report(&found, || {
                 found.get("schema").and_then(Value::as_str).unwrap_or_default().to_owned()
             })
         }
-        Command::Register(file) | Command::Lookup(file) => {
-            let suffix = if matches!(command, Command::Register(_)) { "/versions" } else { "" };
-            let found = call(
-                client,
-                "POST",
-                &format!("{}{suffix}?normalize={}", path(&file.subject), file.normalize),
-                &file.body()?,
-            )?;
-            // Older registries return only the id.
-            let version = found
-                .get("version")
-                .map_or_else(|| "a version".to_owned(), |number| format!("version {number}"));
-            out.report(&found, || {
-                format!(
-                    "The schema is {version} of {}, with id {}.",
-                    file.subject,
-                    cell(found.get("id"))
-                )
-            })
+        Command::Register(args) => register(args, client, timeout, out),
+        Command::Lookup(file) => {
+            let path = format!("{}?normalize={}", path(&file.subject), file.normalize);
+            let found = call(&client, "POST", &path, &file.body()?)?;
+            out.report(&found, || format!("The schema is {}.", describe_version(file, &found)))
         }
-        Command::Check(file) => check(client, file, out),
-        Command::Delete { subject, number, permanent } => {
-            let version = number.map(|number| format!("/versions/{number}")).unwrap_or_default();
-            let deleted = call(
-                client,
-                "DELETE",
-                &format!("{}{version}?permanent={permanent}", path(subject)),
-                &Value::Null,
-            )?;
-            let versions = if deleted.is_array() { deleted } else { json!([deleted]) };
-            let verb = if *permanent { "Permanently deleted" } else { "Soft-deleted" };
-            let report = json!({"subject": subject, "versions": versions, "permanent": permanent});
-            out.report(&report, || {
-                format!("{verb} version(s) {} of {subject}.", cell(Some(&versions)))
-            })
-        }
+        Command::Check(file) => check(&client, file, out),
+        Command::Delete(args) => delete(args, client, timeout, out),
         Command::Config(args) => {
             let fields = json!({
                 "compatibility": upper(&args.compatibility),
@@ -208,16 +200,61 @@ fn execute(command: &Command, client: &Client, out: &mut Out) -> Outcome {
                 "normalize": args.normalize,
                 "validateNewSchemas": args.validate_new_schemas,
             });
-            args.scope.update(client, "config", "", &fields, out)
+            args.scope.update(client, timeout, "config", "", &fields, out)
         }
-        Command::Mode(ModeArgs { scope, set, force }) => scope.update(
-            client,
-            "mode",
-            &format!("?force={force}"),
-            &json!({"mode": upper(set)}),
-            out,
-        ),
+        Command::Mode(ModeArgs { scope, set, force }) => {
+            let (query, fields) = (format!("?force={force}"), json!({"mode": upper(set)}));
+            scope.update(client, timeout, "mode", &query, &fields, out)
+        }
     }
+}
+
+fn register(args: &RegisterArgs, client: Client, timeout: Duration, out: &mut Out) -> Outcome {
+    let file = &args.file;
+    let change = Change {
+        method: "POST",
+        path: format!("{}/versions?normalize={}", path(&file.subject), file.normalize),
+        body: file.body()?,
+        scope: &file.subject,
+    };
+    if args.mode.dry_run {
+        let preview = change.preview(client, timeout)?;
+        let verb = if preview.is_change() { "would be" } else { "is already" };
+        let version = describe_version(file, &preview.response);
+        return preview.print(&format!("The schema {verb} {version}."), out);
+    }
+    let found = change.apply(&client)?;
+    out.report(&found, || format!("The schema is {}.", describe_version(file, &found)))
+}
+
+fn describe_version(file: &SchemaFile, response: &Value) -> String {
+    // Older registries return only the id.
+    let version = response
+        .get("version")
+        .map_or_else(|| "a version".to_owned(), |number| format!("version {number}"));
+    format!("{version} of {}, with id {}", file.subject, cell(response.get("id")))
+}
+
+fn delete(args: &DeleteArgs, client: Client, timeout: Duration, out: &mut Out) -> Outcome {
+    let DeleteArgs { subject, number, permanent, mode } = args;
+    let version = number.map(|number| format!("/versions/{number}")).unwrap_or_default();
+    let change = Change {
+        method: "DELETE",
+        path: format!("{}{version}?permanent={permanent}", path(subject)),
+        body: Value::Null,
+        scope: subject,
+    };
+    let as_list = |deleted: Value| if deleted.is_array() { deleted } else { json!([deleted]) };
+    if mode.dry_run {
+        let preview = change.preview(client, timeout)?;
+        let verb = if *permanent { "permanently delete" } else { "soft-delete" };
+        let versions = cell(Some(&as_list(preview.response.clone())));
+        return preview.print(&format!("Would {verb} version(s) {versions} of {subject}."), out);
+    }
+    let versions = as_list(change.apply(&client)?);
+    let verb = if *permanent { "Permanently deleted" } else { "Soft-deleted" };
+    let report = json!({"subject": subject, "versions": versions, "permanent": permanent});
+    out.report(&report, || format!("{verb} version(s) {} of {subject}.", cell(Some(&versions))))
 }
 
 fn path(subject: &str) -> String {
@@ -272,7 +309,8 @@ impl Scope {
     /// Sets the fields that are not null, and prints the settings that then apply.
     fn update(
         &self,
-        client: &Client,
+        client: Client,
+        timeout: Duration,
         kind: &str,
         query: &str,
         fields: &Value,
@@ -289,12 +327,26 @@ impl Scope {
             .flatten()
             .filter(|(_, value)| !value.is_null())
             .collect();
-        if self.reset {
-            call(client, "DELETE", &path, &Value::Null)?;
-        } else if !fields.is_empty() {
-            call(client, "PUT", &format!("{path}{query}"), &fields.into())?;
+        let scope = self.subject.as_deref().unwrap_or_default();
+        if self.reset || !fields.is_empty() {
+            let change = if self.reset {
+                Change { method: "DELETE", path: path.clone(), body: Value::Null, scope }
+            } else {
+                Change { method: "PUT", path: format!("{path}{query}"), body: fields.into(), scope }
+            };
+            if self.mode.dry_run {
+                let preview = change.preview(client, timeout)?;
+                let what = format!("the {kind} of {}", describe_scope(scope));
+                let plan = if self.reset {
+                    format!("Would reset {what}.")
+                } else {
+                    format!("Would set {what}: {}.", preview.detail())
+                };
+                return preview.print(&plan, out);
+            }
+            change.apply(&client)?;
         }
-        let current = get(client, &format!("{path}?defaultToGlobal=true"))?;
+        let current = get(&client, &format!("{path}?defaultToGlobal=true"))?;
         let lines = current
             .as_object()
             .into_iter()

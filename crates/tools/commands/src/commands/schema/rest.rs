@@ -107,6 +107,10 @@ impl Remote {
         }
     }
 
+    pub(super) fn selected(client: Client, timeout: Duration) -> Self {
+        Self { name: "schema registry", ..Self::destination(client, timeout) }
+    }
+
     pub(super) fn destination(client: Client, timeout: Duration) -> Self {
         Self {
             name: "destination registry",

@@ -177,11 +177,16 @@ pub(crate) fn call(client: &Client, method: &str, path: &str, body: &Value) -> O
             "the server responded with {status} and no JSON; check that it is a schema registry"
         )));
     };
-    let message = response
-        .get("message")
-        .and_then(Value::as_str)
-        .map_or_else(|| status.to_string(), str::to_owned);
-    match status.as_u16() {
+    check_status(status.as_u16(), response)
+}
+
+/// Returns the body of a successful response, and the failure for any other.
+pub(crate) fn check_status(status: u16, response: Value) -> Outcome<Value> {
+    let message = response.get("message").and_then(Value::as_str).map_or_else(
+        || format!("the schema registry responded with status {status}"),
+        str::to_owned,
+    );
+    match status {
         200..300 => Ok(response),
         401 => Err(Failure::Access(format!("{message}; set {USER_INFO} in --client-config"))),
         403 => Err(Failure::Access(message)),
