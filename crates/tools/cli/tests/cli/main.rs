@@ -16,6 +16,7 @@ mod cluster;
 mod commands;
 mod console;
 mod consumers;
+mod dry_runs;
 mod founding;
 mod groups;
 mod lag;

@@ -288,6 +288,8 @@ fn the_disk_of_the_last_replica_in_sync_is_not_replaced_silently() {
     std::fs::remove_dir_all(nodes.path("3")).unwrap();
     let line = format!("cluster replace-disk --config {} --start false", nodes.config(3).display());
     assert_has(&nodes.exits(1, &line), "no in-sync replica of orders-0 is running");
+    assert_has(&nodes.exits(1, &format!("{line} --dry-run")), "no in-sync replica of orders-0");
+    assert_has(&nodes.ok(&format!("{line} --allow-data-loss --dry-run")), "Would format");
     assert!(!nodes.path("3").exists());
     assert_has(&nodes.exits(1, &format!("{line} --allow-data-loss")), "Formatted");
 }

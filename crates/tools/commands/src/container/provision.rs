@@ -25,6 +25,9 @@ pub(crate) struct Args {
     /// First wait until this host name has that many addresses; may be repeated
     #[arg(long = "wait-for", value_name = "HOST=COUNT", value_parser = parse_rollout)]
     rollouts: Vec<Rollout>,
+    /// Make the checks that precede the first command, and list the commands without running them
+    #[arg(long)]
+    dry_run: bool,
     /// The arguments of each command, as a JSON array of strings
     #[arg(value_name = "ARGUMENTS", required = true)]
     commands: Vec<String>,
@@ -54,6 +57,12 @@ pub(super) fn run(args: &Args) -> Outcome {
         if let Ok(losses) = line.losses() {
             line.check(&losses, 0)?;
         }
+    }
+    if args.dry_run {
+        for line in &commands {
+            print_error(format_args!("Would run: {}", command_line(&line.words)));
+        }
+        return Ok(());
     }
     for (done, command) in commands.iter().enumerate() {
         let (words, line) = (&command.words, command_line(&command.words));

@@ -3,7 +3,7 @@
 use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
 
 use super::messages::{say, warn};
-use super::requests::{alter_broker, probe, retry};
+use super::requests::{alter_broker, probe, retry, validate_broker_changes};
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
 use crate::client::advice::OTTLA;
@@ -50,4 +50,9 @@ pub(crate) async fn cordon(node: i32, cluster: &mut Cluster, out: &mut Out) -> O
 /// Removes a broker's dynamic cordon. Returns whether that was possible.
 pub(crate) async fn clear(node: i32, cluster: &mut Cluster) -> Outcome<bool> {
     alter_broker(cluster, node, &[AlterConfigOp::Delete(KEY.into())]).await
+}
+
+/// The dry run of [`clear`].
+pub(crate) async fn validate_clear(node: i32, cluster: &mut Cluster) -> Outcome<bool> {
+    validate_broker_changes(cluster, node, &[AlterConfigOp::Delete(KEY.into())]).await
 }

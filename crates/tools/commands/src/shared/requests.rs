@@ -53,13 +53,29 @@ pub(crate) async fn alter_broker(
     ops: &[AlterConfigOp],
 ) -> Outcome<bool> {
     let resource = ConfigResource::broker(broker);
-    let direct = probe(cluster, async |c| c.incremental_alter_configs(&resource, ops).await);
-    if direct.await?.is_some() {
+    at_broker_or_controller(cluster, async |c| c.incremental_alter_configs(&resource, ops).await)
+        .await
+}
+
+/// The dry run of [`alter_broker`].
+pub(crate) async fn validate_broker_changes(
+    cluster: &mut Cluster,
+    broker: i32,
+    ops: &[AlterConfigOp],
+) -> Outcome<bool> {
+    let resource = ConfigResource::broker(broker);
+    at_broker_or_controller(cluster, async |c| c.validate_config_changes(&resource, ops).await)
+        .await
+}
+
+async fn at_broker_or_controller(
+    cluster: &mut Cluster,
+    mut call: impl AsyncFnMut(&mut Cluster) -> Outcome,
+) -> Outcome<bool> {
+    if probe(cluster, &mut call).await?.is_some() {
         return Ok(true);
     }
-    let indirect = probe(cluster, async |cluster| {
-        active_controller(cluster).await?.incremental_alter_configs(&resource, ops).await
-    });
+    let indirect = probe(cluster, async |c| call(&mut active_controller(c).await?).await);
     Ok(matches!(indirect.await, Ok(Some(()))))
 }
 

@@ -39,10 +39,7 @@ enum Command {
     },
     /// Let a drained broker receive new replicas again
     #[command(after_help = uncordon::EXAMPLES)]
-    Uncordon {
-        /// Broker ID
-        node: i32,
-    },
+    Uncordon(uncordon::Args),
     /// Balance replicas and preferred leaders across brokers and racks
     #[command(after_help = reassign::EXAMPLES)]
     Balance(reassign::Args),
@@ -61,9 +58,9 @@ pub(crate) fn run(args: ClusterArgs) -> Outcome {
         Command::Drain { nodes, how } => with_cluster(&args.common, async |cluster, out| {
             reassign::run(Goal::Drain(nodes.into_iter().collect()), &how, cluster, out).await
         }),
-        Command::Uncordon { node } => {
-            with_cluster(&args.common, async |cluster, out| uncordon::run(node, cluster, out).await)
-        }
+        Command::Uncordon(uncordon) => with_cluster(&args.common, async |cluster, out| {
+            uncordon::run(&uncordon, cluster, out).await
+        }),
         Command::Balance(how) => with_cluster(&args.common, async |cluster, out| {
             reassign::run(Goal::Balance, &how, cluster, out).await
         }),

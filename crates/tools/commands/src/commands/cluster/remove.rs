@@ -1,13 +1,14 @@
 //! `ottla cluster remove`: unregisters a decommissioned node and removes it from the controller quorum.
 
 use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::DescribeClusterRequest;
+use ottla_security::Operation;
 
 use super::voters::{Member, Quorum};
 use crate::client::advice::OTTLA;
 use crate::client::{Cluster, topic_names};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
-use crate::shared::cordon;
 use crate::shared::messages::warn;
 use crate::shared::requests::retry;
 use crate::shared::{cordon, hidden_topics};
@@ -32,6 +33,9 @@ pub(super) struct Args {
     /// Remove the node even if it may have replicas of topics that the user may not describe
     #[arg(long)]
     allow_loss: bool,
+    /// Run the checks and show the steps, without removing the node
+    #[arg(long)]
+    dry_run: bool,
 }
 
 pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -58,6 +62,11 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let voter = quorum.voter(node);
     if let Some(voter) = voter {
         check_voter(args, &quorum, voter).map_err(Failure::Failed)?;
+    }
+    if args.dry_run {
+        return show_plan(node, &quorum, cluster, out).await;
+    }
+    if let Some(voter) = voter {
         remove_voter(cluster, voter).await?;
         let left = quorum.voters.len() - 1;
         out.line(&format!(
@@ -66,9 +75,36 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     }
     let was_registered = unregister(node, cluster).await?;
     if voter.is_none() && !was_registered {
-        return Err(Failure::NotFound(format!("node {node} does not exist")));
+        return Err(not_found(node));
     }
     out.line(&format!("Removed node {node}."))
+}
+
+/// Checks what only the requests of the removal would find, and prints the steps.
+async fn show_plan(node: i32, quorum: &Quorum, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    cluster.require_on_cluster(Operation::Alter).await?;
+    let is_voter = quorum.voter(node).is_some();
+    let is_listed = retry(cluster, async |c| c.list_fenced_brokers().await).await?.contains(&node);
+    let lists_fenced = cluster.connection_version::<DescribeClusterRequest>().await? >= 2;
+    if !is_voter && !is_listed && lists_fenced {
+        return Err(not_found(node));
+    }
+    if is_listed && !cordon::validate_clear(node, cluster).await? {
+        warn(&format!(
+            "the controller listener does not accept this client, so a cordon of broker {node} would remain"
+        ));
+    }
+    if is_voter {
+        let left = quorum.voters.len() - 1;
+        out.line(&format!(
+            "Would remove node {node} from the controller quorum; {left} voter(s) would remain."
+        ))?;
+    }
+    out.line(&format!("Would remove node {node}. Nothing was changed."))
+}
+
+fn not_found(node: i32) -> Failure {
+    Failure::NotFound(format!("node {node} does not exist"))
 }
 
 /// Fails unless the `visible` topics are all that the cluster has.
@@ -164,6 +200,7 @@ mod tests {
                 allow_running: flags[0],
                 allow_quorum_loss: flags[1],
                 allow_loss: false,
+                dry_run: false,
             };
             match (check_voter(&args, &quorum, quorum.voters[0]), want) {
                 (Ok(()), None) => {}

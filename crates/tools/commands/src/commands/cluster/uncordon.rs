@@ -8,7 +8,7 @@ use crate::client::Cluster;
 use crate::client::advice::OTTLA;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
-use crate::shared::cordon::{KEY, clear};
+use crate::shared::cordon::{KEY, clear, validate_clear};
 use crate::shared::messages::list;
 use crate::shared::requests::probe;
 
@@ -19,16 +19,36 @@ pub(super) const EXAMPLES: &str = "Examples:
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
 
-pub(super) async fn run(node: i32, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Broker ID
+    node: i32,
+    /// Validate the change and show it, without applying it
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let node = args.node;
     let is_running = cluster.nodes.contains_key(&node);
     if !is_running && !cluster.list_fenced_brokers().await?.contains(&node) {
         return Err(cluster.broker_not_found(node));
     }
-    if !clear(node, cluster).await? {
+    let is_accepted = if args.dry_run {
+        validate_clear(node, cluster).await?
+    } else {
+        clear(node, cluster).await?
+    };
+    if !is_accepted {
         return Err(Failure::Failed(format!(
             "failed to uncordon broker {node}: neither it nor the controller listener accepted the \
              change; start the broker and repeat the command"
         )));
+    }
+    if args.dry_run {
+        return out.report(&json!({"node": node, "dry_run": true}), || {
+            format!("Would uncordon broker {node}, by unsetting its {KEY}. Nothing was changed.")
+        });
     }
     let started = Instant::now();
     while let Some(response) =

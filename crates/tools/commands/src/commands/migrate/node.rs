@@ -38,6 +38,9 @@ pub(super) struct Args {
     /// Timeout for each wait: until the node is safe to stop, has stopped, and has caught up
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_timeout)]
     wait: Duration,
+    /// Wait until the node is safe to stop, and show the steps without running them
+    #[arg(long)]
+    dry_run: bool,
 }
 
 pub(super) fn run(args: &Args, common: &Common) -> Outcome {
@@ -50,6 +53,12 @@ pub(super) fn run(args: &Args, common: &Common) -> Outcome {
             find(&mut Cluster::connect(target).await?, node).await
         })
         .await?;
+        if args.dry_run {
+            let Args { stop, start, .. } = args;
+            return out.text(&format!(
+                "Node {node} is safe to stop. Would run `{stop}`, and then `{start}`. Nothing was changed."
+            ));
+        }
         progress(&mut out, &format!("Node {node} is safe to stop. Stopping it."));
         let stopped = Instant::now();
         match until_signal(restart(args, &observer, is_broker, &mut out)).await {
@@ -86,7 +95,7 @@ async fn find(cluster: &mut Cluster, node: i32) -> Outcome<(Observer, bool)> {
 
 /// Stops and starts the node, and verifies both.
 async fn restart(args: &Args, observer: &Observer, is_broker: bool, out: &mut Out) -> Outcome {
-    let Args { node, stop, start, wait } = args;
+    let Args { node, stop, start, wait, .. } = args;
     let with_rollback = |what: String| Failure::Failed(format!("{what}. {}", rollback(*node)));
     command(stop).map_err(|failure| {
         Failure::Failed(format!("{failure}. Check whether node {node} still runs"))

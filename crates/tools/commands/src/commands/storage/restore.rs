@@ -60,6 +60,9 @@ pub(crate) struct RestoreArgs {
     /// Verify the backup without restoring it
     #[arg(long)]
     verify_only: bool,
+    /// Verify the backup and check the log directories, without restoring anything
+    #[arg(long, conflicts_with = "verify_only")]
+    dry_run: bool,
     /// Restore a backup that fails verification, with its files as they are
     #[arg(long, conflicts_with = "verify_only")]
     allow_incomplete: bool,
@@ -136,13 +139,24 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
     targets.iter().try_for_each(|target| target.check(&config))?;
     let ignored = args.ignore_running_cluster.as_deref();
     tiered::check_retired(&manifest, &listing, &config, ignored, &args.accepted)?;
-    let disk = prepare(&targets, &dirs)?;
+    check_total_space(&targets)?;
+    let names: Vec<_> = dirs.iter().map(|dir| dir.display().to_string()).collect();
+    if args.dry_run {
+        let summary = json!({
+            "node": node, "made": made, "directories": names, "skipped": skipped, "dry_run": true,
+        });
+        return out.report(&summary, || {
+            let names = names.join(", ");
+            format!("Would restore node {node} as of {made} to {names}.{note} Nothing was changed.")
+        });
+    }
+    dirs.iter().try_for_each(|dir| create_dir(dir))?;
+    let disk = RealDisk::new(&dirs);
     // The files of a corrupt backup are copied as they are, so they cannot match the manifest.
     let expected = if defects.is_empty() { Some(&manifest) } else { None };
     write(&disk, &listing, &targets, expected)?;
     let Recovered { next_step, kept_until_ms, notes, protection } =
         recover(&disk, &config, &manifest, args, !skipped.is_empty())?;
-    let names: Vec<_> = dirs.iter().map(|dir| dir.display().to_string()).collect();
     let summary = json!({
         "node": node, "made": made, "directories": names, "skipped": skipped,
         "kept_until_ms": kept_until_ms, "notes": notes,
@@ -295,16 +309,15 @@ fn targets<'a>(
     Ok(dirs.iter().zip(1..).map(target).collect())
 }
 
-/// Creates the directories, and checks that each file system has enough space for its directories.
-fn prepare(targets: &[Target<'_>], dirs: &[PathBuf]) -> Outcome<RealDisk> {
+/// Checks that each file system has enough space for its directories, which need not exist yet.
+fn check_total_space(targets: &[Target<'_>]) -> Outcome {
     let mut needed: BTreeMap<u64, (&Path, u64)> = BTreeMap::new();
     for Target { dir, files, .. } in targets {
-        create_dir(dir)?;
+        let dir = dir.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
         let device = fs::metadata(dir).map_err(|error| file_error(dir, &error))?.dev();
         needed.entry(device).or_insert((dir, 0)).1 += files.values().sum::<u64>();
     }
-    needed.values().try_for_each(|(dir, bytes)| check_space(dir, *bytes))?;
-    Ok(RealDisk::new(dirs))
+    needed.values().try_for_each(|(dir, bytes)| check_space(dir, *bytes))
 }
 
 /// Restores all directories, and compares the new files with `expected`. A failure empties them again.

@@ -1,12 +1,14 @@
-//! Keeps a restored schema registry from assigning the ids that it assigned after its backup. Records elsewhere may
-//! still use them, and would be decoded with the wrong schema.
+//! Keeps a restored schema registry from assigning the ids that it assigned after its backup. The same holds for a
+//! mirrored one after a forced promotion. Records elsewhere may still use them, and would be decoded with the wrong schema.
 
 use std::path::Path;
 
-use ottla_protocol::records::{BatchView, Record, records};
+use ottla_protocol::records::{BatchView, Compression, Record, records};
 use ottla_server::OfflineRegistry;
 
+use crate::client::Cluster;
 use crate::client::consume::LIMITS;
+use crate::client::produce::{Producer, ProducerConfig};
 use crate::failure::Outcome;
 use crate::logdump::segment::Entries;
 
@@ -29,13 +31,21 @@ impl RestoredRegistry {
                 continue;
             }
             for record in records(&batch, &LIMITS).into_iter().flatten().map_while(Result::ok) {
-                let key = record.key.as_deref().unwrap_or_default();
-                let value = record.value.as_deref().unwrap_or_default();
-                let _ = self.state.replay(key, value, record.offset.0);
-                self.last = Some(record.into_owned());
+                self.replay(record);
             }
         }
         Ok(())
+    }
+
+    pub(crate) fn replay(&mut self, record: Record<'_>) {
+        let key = record.key.as_deref().unwrap_or_default();
+        let value = record.value.as_deref().unwrap_or_default();
+        let _ = self.state.replay(key, value, record.offset.0);
+        self.last = Some(record.into_owned());
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.last.is_none()
     }
 
     /// The last id to skip. `skipped_before` is that of an earlier restore.
@@ -43,16 +53,18 @@ impl RestoredRegistry {
         skip(self.state.highest_id().max(skipped_before.unwrap_or(0)))
     }
 
-    /// The records that skip the ids up to `id`; none for an empty topic. They have the timestamp and the headers of
-    /// the last record, so that the registry does not take them for writes of another running registry.
-    pub(crate) fn reservations(&self, id: i32) -> Vec<Record<'static>> {
-        let Some(last) = &self.last else { return Vec::new() };
-        let record = |(key, value): (Vec<u8>, Option<Vec<u8>>)| Record {
-            key: Some(key.into()),
-            value: value.map(Into::into),
-            ..last.clone()
-        };
-        self.state.reservations(id).into_iter().map(record).collect()
+    /// Appends the records that skip the ids up to `id`; none to an empty topic. They have the timestamp and the
+    /// headers of the last record, so that the registry does not take them for writes of another running registry.
+    pub(crate) async fn reserve(&self, cluster: &mut Cluster, topic: &str, id: i32) -> Outcome {
+        let Some(last) = &self.last else { return Ok(()) };
+        let config = ProducerConfig { compression: Compression::Lz4, acks: -1 };
+        let mut producer = Producer::new(cluster, config).await?;
+        for (key, value) in self.state.reservations(id) {
+            let record =
+                Record { key: Some(key.into()), value: value.map(Into::into), ..last.clone() };
+            producer.append(cluster, topic, Some(0), record).await?;
+        }
+        producer.flush(cluster).await
     }
 }
 

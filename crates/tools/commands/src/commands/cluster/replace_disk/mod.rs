@@ -49,6 +49,9 @@ pub(super) struct Args {
     /// Continue even if partitions had their only replica, or their only in-sync one, on the lost disk
     #[arg(long)]
     allow_data_loss: bool,
+    /// Run the checks and show the steps, without formatting or starting anything
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// The next step in making a controller with a new metadata directory a voter.
@@ -74,6 +77,14 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         say(out, &format!("All directories of node {node} are already formatted."));
     } else {
         checks::before_format(args, &config, &lost, &quorum, cluster).await?;
+    }
+    let formatted: Vec<_> = lost.iter().map(|dir| dir.display().to_string()).collect();
+    if args.dry_run {
+        let result =
+            json!({"node": node, "cluster": cluster_id, "formatted": formatted, "dry_run": true});
+        return out.report(&result, || describe_plan(args, &config, &formatted, &quorum));
+    }
+    if !lost.is_empty() {
         directories::format(&config, &cluster_id, &lost)?;
         for dir in &lost {
             say(out, &format!("Formatted {} for cluster {cluster_id}.", dir.display()));
@@ -96,9 +107,24 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         let target = Target { brokers: cluster.addresses(), ..cluster.target.clone() };
         health::wait_for(Until::CaughtUp(node), target, args.wait).await?;
     }
-    let formatted: Vec<_> = lost.iter().map(|dir| dir.display().to_string()).collect();
     let result = json!({"node": node, "cluster": cluster_id, "formatted": formatted});
     out.report(&result, || format!("Node {node} has rejoined the cluster and caught up."))
+}
+
+fn describe_plan(args: &Args, config: &BrokerConfig, lost: &[String], quorum: &Quorum) -> String {
+    let node = config.node_id();
+    let mut lines = Vec::from_iter(lost.iter().map(|dir| format!("Would format {dir}.")));
+    if !quorum.is_running(node) {
+        lines.push(match &args.start {
+            Some(command) => format!("Would run `{command}`."),
+            None => format!("Would wait for you to start node {node}."),
+        });
+    }
+    if config.is_controller() && !quorum.is_static() {
+        lines.push(format!("Would make node {node} a voter with its current metadata directory."));
+    }
+    lines.push(format!("Would wait until node {node} has caught up. Nothing was changed."));
+    lines.join("\n")
 }
 
 /// Runs the start command without waiting for it, because it may be the node's own process.

@@ -48,6 +48,7 @@ restored schema registry skips a million IDs.
 Examples:
   ottla topic restore --from /backup/monday
   ottla topic restore orders --from /backup/monday --as orders-of-monday -c retention.ms=-1
+  ottla topic restore --from /backup/monday --dry-run
   ottla topic restore --from /backup/monday --verify-only
   ottla topic restore --from /backup/monday --only-group billing";
 
@@ -78,6 +79,9 @@ pub(crate) struct Args {
     /// Succeed despite corrupt files, rejected settings and active groups, and restore the rest
     #[arg(long)]
     allow_incomplete: bool,
+    /// Verify the backup, validate it against the cluster and show the plan, without restoring anything
+    #[arg(long, conflicts_with = "verify_only")]
+    dry_run: bool,
 }
 
 /// A restore and how far it has come.
@@ -140,6 +144,9 @@ pub(super) async fn run(
         require_none(&restore.all_problems(), what, advice)?;
     }
     warn(&expiring);
+    if args.dry_run {
+        return restore.show_plan(&expiring, out);
+    }
     let done = until_signal(restore.execute(cluster)).await;
     let problems = restore.all_problems();
     let suspensions = restore.suspensions(selection);
@@ -287,6 +294,47 @@ impl<'a> Restore<'a> {
             }
         }
         Ok(expiring)
+    }
+
+    /// Prints what [`Self::execute`] would do after the validation.
+    fn show_plan(&self, expiring: &[String], out: &mut Out) -> Outcome {
+        let problems = self.all_problems();
+        warn(&problems);
+        let restores_records = self.args.only_groups.is_empty();
+        let topics = if restores_records { self.topics.as_slice() } else { &[] };
+        let records = if restores_records { self.backup.total_records() } else { 0 };
+        let mut lines = Vec::from_iter(topics.iter().map(Target::describe));
+        let mut skipped_schema_id = None;
+        for topic in topics.iter().filter(|topic| topic.is_registry(&self.registries)) {
+            let registry = topic.read_registry(&self.args.from, self.backup)?;
+            skipped_schema_id = skipped_schema_id.max(registry.map(|it| it.skipped_id(None)));
+        }
+        lines.extend(skipped_schema_id.map(|id| format!("Would skip the schema ids up to {id}.")));
+        let suspended = topics.iter().filter(|topic| topic.suspended().is_some());
+        let suspended: Vec<_> = suspended.map(|topic| json!({"topic": topic.name})).collect();
+        let groups = self.groups.iter().filter(|group| !self.failed_groups.contains_key(group.id));
+        let groups: Vec<_> = groups.map(|group| group.id).collect();
+        if !groups.is_empty() {
+            lines.push(format!("Would set the offsets of these groups: {}.", list(&groups)));
+        }
+        let skipped =
+            [self.backup.manifest.skipped.as_slice(), &self.backup.defects, &problems].concat();
+        lines.push(format!(
+            "Would restore {} topic(s) with {records} record(s) and the offsets of {} group(s). Nothing was changed.",
+            topics.len(),
+            groups.len()
+        ));
+        let summary = json!({
+            "dry_run": true,
+            "topics": topics.len(),
+            "records": records,
+            "groups": groups.len(),
+            "skipped": skipped,
+            "expiring": expiring,
+            "suspended_retention": suspended,
+            "skipped_schema_id": skipped_schema_id,
+        });
+        out.report(&summary, || lines.join("\n"))
     }
 
     async fn execute(&mut self, cluster: &mut Cluster) -> Outcome {

@@ -154,6 +154,14 @@ impl<'a> Target<'a> {
         None
     }
 
+    /// The topic's line in the plan of a dry run.
+    pub(super) fn describe(&self) -> String {
+        let suspension =
+            if self.suspended().is_some() { ", and suspend its retention by time" } else { "" };
+        let partitions = self.source.partitions;
+        format!("Would create topic {} with {partitions} partition(s){suspension}.", self.name)
+    }
+
     /// Whether the topic inherited a retention that its backup lacks.
     pub(super) fn has_unknown_retention(&self) -> bool {
         let Topic { settings, inherited, .. } = self.source;
@@ -276,20 +284,25 @@ impl<'a> Target<'a> {
         from: &Path,
         backup: &Backup,
     ) -> Outcome<Option<i32>> {
+        let Some(registry) = self.read_registry(from, backup)? else { return Ok(None) };
+        let skipped_id = registry.skipped_id(None);
+        registry.reserve(cluster, self.name, skipped_id).await?;
+        Ok(Some(skipped_id))
+    }
+
+    /// Reads the topic's backup as a registry's state; `None` for an empty topic.
+    pub(super) fn read_registry(
+        &self,
+        from: &Path,
+        backup: &Backup,
+    ) -> Outcome<Option<RestoredRegistry>> {
         let partition = TopicPartition::new(&self.source.topic, 0);
         if backup.records(&partition) == 0 {
             return Ok(None);
         }
         let mut registry = RestoredRegistry::default();
         registry.read(&from.join(segment(&partition)))?;
-        let skipped_id = registry.skipped_id(None);
-        let config = ProducerConfig { compression: Compression::Lz4, acks: -1 };
-        let mut producer = Producer::new(cluster, config).await?;
-        for record in registry.reservations(skipped_id) {
-            producer.append(cluster, self.name, Some(0), record).await?;
-        }
-        producer.flush(cluster).await?;
-        Ok(Some(skipped_id))
+        Ok(Some(registry))
     }
 
     /// Fails if a partition has fewer records than the backup. Describes the partitions that have more.
