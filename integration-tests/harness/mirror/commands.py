@@ -141,10 +141,9 @@ def force(destination: Side, *words: object) -> Row:
 
 def follow(message: str, start: str, destination: Side) -> None:
     """Runs the command of a remedy that begins with these words."""
-    found = re.search(rf"`ottla ({start}[^`]*)`", message)
+    found = re.search(rf"`ottla (-b [^`]* {start}[^`]*)`", message)
     assert found, f"the message suggests no `ottla {start}`: {message}"
-    words = [destination.address if word == "DESTINATION" else word for word in shlex.split(found[1])]
-    subprocess.run([install.ottla(), *words], stdin=subprocess.DEVNULL, check=True, timeout=SECONDS)
+    subprocess.run([install.ottla(), *shlex.split(found[1])], stdin=subprocess.DEVNULL, check=True, timeout=SECONDS)
     destination.disconnect()
 
 

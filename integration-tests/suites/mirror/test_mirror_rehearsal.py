@@ -288,9 +288,13 @@ def follow_remedies(source, destination, mirror, new_mirror):
     access = [*source.access, *destination.access]
 
     def remedy(message, start):
-        found = re.search(f"`(?:ottla )?({start}[^`]+)`", message)
+        # The commands select the mirror's users, so an administrator's address replaces their options.
+        found = re.search(f"`(ottla [^`]*? )?({start}[^`]+)`", message)
         assert found, f"no remedy begins with {start!r}: {message}"
-        return [{"SOURCE": source.address, "DESTINATION": destination.address}.get(word, word) for word in shlex.split(found[1])]
+        if not found[1]:
+            return shlex.split(found[2])
+        [side] = [side for side in (source, destination) if str(side.access[1]) in found[1]]
+        return ["-b", side.address, *shlex.split(found[2])]
 
     _, messages = wait_for_obstacles(access, [HANGING, RECREATED, PURGED, UNREADABLE, UNDESCRIBABLE])
     assert "TOPIC_AUTHORIZATION_FAILED" in messages[UNREADABLE]

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
+use ottla_client::advice::OTTLA;
 use serde::{Deserialize, Serialize};
 
+use crate::advice::{operand, remove_selection};
 use crate::epochs::Epochs;
 use crate::groups::OVERDUE_MS;
 use crate::selection::pattern_of;
@@ -187,6 +189,18 @@ impl Checkpoint {
         Some(at_ms.saturating_sub(since_ms).max(0))
     }
 
+    /// The checkpoint as other processes may read it. Its messages may quote failures, whose advice names this
+    /// process's files.
+    pub(crate) fn without_selection(mut self) -> Self {
+        let texts =
+            [&mut self.error, &mut self.group_offsets_problem, &mut self.group_offsets_details];
+        texts.into_iter().flatten().for_each(remove_selection);
+        for stop in [&mut self.stop, &mut self.mismatch].into_iter().flatten() {
+            remove_selection(&mut stop.evidence);
+        }
+        self
+    }
+
     /// For how long the running copy has been behind the source's last stable offset.
     pub(crate) fn behind_ms(&self, at_ms: i64) -> i64 {
         self.synced_ms.map_or(0, |since_ms| at_ms.saturating_sub(since_ms))
@@ -234,16 +248,17 @@ impl Stop {
             "to continue, restart each `ottla mirror run` with `--skip-gaps={}` until the partition has resumed",
             pattern_of([topic])
         );
-        let delete = format!("`ottla topic delete {topic} -b DESTINATION`");
+        let name = operand(topic);
+        let delete = format!("`{OTTLA} topic delete {name}`");
         let again = format!(
             "to copy the topic again, stop its clients on the destination (they would recreate it as an ordinary \
              topic) and run {delete}, which loses the records that only the copy has, and leaves the group offsets \
              ahead of the log until the new copy is complete"
         );
         let keep = format!(
-            "to keep the copy, run `ottla mirror promote {topic} --force -b DESTINATION`, after which it gets no \
-             records of the source, and no group offsets wait for it. Then run `ottla config set topic {topic} \
-             retention.ms=-1 retention.bytes=-1 -b DESTINATION`, or its retention still deletes the records"
+            "to keep the copy, run `{OTTLA} mirror promote --force {name}`, after which it gets no \
+             records of the source, and no group offsets wait for it. Then run `{OTTLA} config set topic {name} \
+             retention.ms=-1 retention.bytes=-1`, or its retention still deletes the records"
         );
         let remedy = match self.cause {
             Cause::LogStartPassed => {

@@ -6,10 +6,12 @@
 use std::collections::BTreeSet;
 
 use ottla_client::Cluster;
+use ottla_client::advice::OTTLA;
 use ottla_client::failure::{Outcome, failed};
 use serde::Serialize;
 
 use crate::TopicSelection;
+use crate::advice::operand;
 use crate::groups::name_some;
 use crate::inventory::Inventory;
 use crate::layout::Layout;
@@ -247,8 +249,9 @@ pub(crate) fn describe_replaced(name: &str) -> String {
 pub(crate) fn describe_ordinary(name: &str) -> String {
     format!(
         "topic {name} is not mirrored: the destination has an ordinary topic of that name; check -b. To copy the \
-         topic, stop its clients on the destination (they would recreate it) and run `ottla topic delete {name} \
-         -b DESTINATION`, which loses its records there. {}",
+         topic, stop its clients on the destination (they would recreate it) and run `{OTTLA} topic delete {}`, \
+         which loses its records there. {}",
+        operand(name),
         describe_exclusion(name)
     )
 }

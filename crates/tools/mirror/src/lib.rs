@@ -8,6 +8,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "a client reads clocks")]
 
+mod advice;
 mod batches;
 mod checkpoint;
 mod coverage;
@@ -29,6 +30,7 @@ pub mod verify;
 mod visibility;
 pub mod wait;
 
+pub use advice::Source;
 pub use coverage::Coverage;
 pub use selection::{Selection, TopicSelection};
 

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use ottla_client::failure::Outcome;
+use ottla_client::text::shell_word;
 use ottla_client::time::show_millis;
 use ottla_client::{Cluster, TopicPartition, now_millis};
 use ottla_protocol::mirror::MirrorState;
 use serde::Serialize;
 
+use crate::advice;
 use crate::checkpoint::Checkpoint;
 pub use crate::checkpoint::State;
 use crate::groups::OVERDUE_MS;
@@ -225,7 +227,10 @@ impl PartitionStatus {
             position.and_then(|position| checkpoint.lag(position, ends.as_ref().map(|it| it.end)));
         let is_left_behind = is_promoted && lag_records > Some(0);
         if message.is_none() && is_left_behind {
-            message = Some("the source has later offsets; run `ottla mirror verify`".to_owned());
+            message = Some(format!(
+                "the source has later offsets; run `{}`",
+                advice::verify(&name.topic)
+            ));
         }
         let is_in_sync = state == State::Mirroring && lag_records == Some(0) && message.is_none();
         let lag_ms = if let Phase::Promoted(promotion) = phase {
@@ -319,10 +324,13 @@ fn explain_stall(checkpoint: &Checkpoint, now_ms: i64) -> Option<String> {
 fn explain_transaction(name: &TopicPartition, checkpoint: &Checkpoint) -> String {
     let TopicPartition { topic, partition } = name;
     let offset = checkpoint.source_end.unwrap_or_default();
+    let source = advice::at_source();
     format!(
-        "a transaction is open on the source at offset {offset}; wait for its producer or its timeout. If `ottla txn \
-         list --hanging -t {topic} -b SOURCE` shows it, run `ottla txn abort {topic}:{partition} --start-offset \
-         {offset} -b SOURCE` as an administrator, which discards its records"
+        "a transaction is open on the source at offset {offset}; wait for its producer or its timeout. If \
+         `{source} txn list --hanging --topic={}` shows it, run `{source} txn abort --start-offset {offset} {}` as an \
+         administrator, which discards its records",
+        shell_word(topic),
+        advice::operand(&format!("{topic}:{partition}"))
     )
 }
 

@@ -16,6 +16,7 @@ use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use ottla_protocol::records::{BatchBuilder, BatchOptions, Compression, Record};
 use ottla_protocol::{ErrorCode, Records, Uuid};
 
+use crate::advice::remove_selection;
 use crate::batches::fetch_records;
 use crate::checkpoint::{Checkpoint, Promotion};
 use crate::layout::{Leader, call_leader};
@@ -256,10 +257,15 @@ fn encode(entries: &[Entry]) -> Outcome<Vec<u8>> {
     for entry in entries {
         let (key, value) = match entry {
             Entry::Checkpoint((id, index), value) => {
-                (format!("checkpoint/{id}/{index}"), serde_json::to_vec(value))
+                let stored = Checkpoint::clone(value).without_selection();
+                (format!("checkpoint/{id}/{index}"), serde_json::to_vec(&stored))
             }
             Entry::Promotion(id, value) => (format!("promotion/{id}"), serde_json::to_vec(value)),
-            Entry::Scope(value) => (format!("scope/{}", value.id), serde_json::to_vec(value)),
+            Entry::Scope(value) => {
+                let mut stored = value.clone();
+                stored.warnings.iter_mut().for_each(remove_selection);
+                (format!("scope/{}", value.id), serde_json::to_vec(&stored))
+            }
         };
         batch.append(now, Some(key.as_bytes()), Some(&value.map_err(failed)?)).map_err(failed)?;
     }

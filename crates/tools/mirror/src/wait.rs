@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use ottla_client::advice::OTTLA;
 use ottla_client::failure::{Failure, Outcome, failed};
 use ottla_client::{Cluster, now_millis, retry_until};
 use ottla_protocol::ErrorCode;
@@ -246,7 +247,7 @@ impl Waiter<'_> {
             {
                 Ok(())
             } else {
-                Err(format!("topic {name} is not being mirrored; check `ottla mirror status`"))
+                Err(format!("topic {name} is not being mirrored; check `{OTTLA} mirror status`"))
             },
         )
     }

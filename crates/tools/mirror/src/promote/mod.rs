@@ -13,6 +13,7 @@ mod source;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use ottla_client::advice::OTTLA;
 use ottla_client::failure::{Failure, Outcome, failed};
 use ottla_client::{Cluster, retry_until};
 use ottla_protocol::mirror::{MirrorCondition, MirrorState, SOURCE_KEY, STATE_KEY};
@@ -21,6 +22,7 @@ use serde::Serialize;
 pub use self::forced::forced;
 pub use self::planned::{Plan, planned};
 use crate::TopicSelection;
+use crate::advice::operand;
 use crate::checkpoint::Promotion;
 use crate::inventory::{Inventory, Phase, Topic};
 use crate::store::{ENTRIES_MAX, Entry, Store};
@@ -91,7 +93,8 @@ impl<'a> Promoter<'a> {
         report.warnings.extend(inventory.excluded.iter().map(|name| {
             format!(
                 "topic {name} is excluded, so its copy may be stale and stays a mirror topic; delete it, or promote \
-                 it as it is with `ottla mirror promote {name} --force`"
+                 it as it is with `{OTTLA} mirror promote --force {}`",
+                operand(name)
             )
         }));
         let selection = TopicSelection::named(topics.keys().cloned().collect());
@@ -139,7 +142,7 @@ impl<'a> Promoter<'a> {
             for id in cluster.nodes.clone().into_keys() {
                 let behind = |what: &str| {
                     Failure::Unreachable(format!(
-                        "broker {id} of the destination has not confirmed the new state of {what}; run `ottla \
+                        "broker {id} of the destination has not confirmed the new state of {what}; run `{OTTLA} \
                          cluster health`, and repeat the command"
                     ))
                 };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use ottla_client::advice::OTTLA;
 use ottla_client::failure::{Outcome, check, failed};
 use ottla_client::{Cluster, TopicPartition, is_retriable, retry_until};
 use ottla_protocol::mirror::MirrorState::{Active, Promoting};
@@ -17,7 +18,7 @@ use crate::inventory::Inventory;
 use crate::layout::{Layout, Leader};
 use crate::offsets::{self, Bound};
 use crate::store::Store;
-use crate::{Coverage, Selection, TopicSelection, batches, topics, visibility};
+use crate::{Coverage, Selection, TopicSelection, advice, batches, topics, visibility};
 
 /// The options of a planned promotion.
 #[derive(Debug)]
@@ -131,7 +132,7 @@ impl Promoter<'_> {
         while let Some(lag) = self.find_lag(source).await? {
             if started.elapsed() >= plan.wait {
                 return Err(failed(format_args!(
-                    "{lag} after {:?}; check `ottla mirror status`, and repeat the command",
+                    "{lag} after {:?}; check `{OTTLA} mirror status`, and repeat the command",
                     plan.wait
                 )));
             }
@@ -172,7 +173,8 @@ impl Promoter<'_> {
                 Some(position) => {
                     return Err(failed(format_args!(
                         "the source's end offset of {name} was {end}, but the mirror is at {position}; stop the \
-                         producers, and run `ottla mirror verify`"
+                         producers, and run `{}`",
+                        advice::verify(&name.topic)
                     )));
                 }
             }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ArgGroup;
-use ottla_mirror::{Selection, TopicSelection, promote, run, status, verify, wait};
+use ottla_mirror::{Selection, Source, TopicSelection, promote, run, status, verify, wait};
 
 use crate::client::{Cluster, Target};
 use crate::failure::{Failure, Outcome, print_error};
@@ -318,11 +318,13 @@ impl SourceArgs {
         source.file_option = Some("--from-config");
         let settings = source.settings()?;
         let target = source.target_with(&settings, common.timeout())?;
-        if self.from.is_none() && bootstrap_servers(&settings).is_none() {
+        let Some(address) = self.from.as_deref().or(bootstrap_servers(&settings)) else {
             return Err(Failure::Usage(
                 "--from-config has no bootstrap.servers; add --from HOST:PORT".to_owned(),
             ));
-        }
+        };
+        let file = self.from_config.as_ref().map(|path| path.display().to_string());
+        Source { address: address.to_owned(), file }.select();
         Ok(target)
     }
 
