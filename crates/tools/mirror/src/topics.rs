@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_client::Cluster;
 use ottla_client::failure::{Failure, Outcome, check, failed};
+use ottla_metadata::SuspendedRetention;
 use ottla_protocol::Uuid;
 use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_protocol::messages::incremental_alter_configs_request::{
@@ -270,7 +271,28 @@ pub(crate) async fn describe_at_leaders(
             Err(first) => describe(cluster, None, names).await.map_err(|_| first)?,
         });
     }
+    resolve_suspensions(cluster, found.values_mut().flatten().collect()).await;
     Ok(found)
+}
+
+/// Makes each suspended retention that is inherited name this cluster's default, because the destination would resume
+/// its own. If the default is unknown, the copy keeps all records.
+async fn resolve_suspensions(cluster: &Cluster, topics: Vec<&mut Settings>) {
+    const KEY: &str = SuspendedRetention::KEY;
+    let values = topics.into_iter().filter_map(|settings| settings.0.get_mut(KEY));
+    let inherited: Vec<_> = values
+        .filter(|value| SuspendedRetention::parse(value) == Some(SuspendedRetention::Inherited))
+        .collect();
+    if inherited.is_empty() {
+        return;
+    }
+    let mut own = cluster.topic_defaults(&[KEY]).await;
+    own.entry(KEY.to_owned()).or_insert_with(|| "-1".to_owned());
+    let suspended = SuspendedRetention::of_overrides(&own).map(|it| it.settings(&own));
+    let resolved = suspended.unwrap_or(own).remove(KEY).unwrap_or_default();
+    for value in inherited {
+        *value = adapt(KEY, &resolved);
+    }
 }
 
 /// Changes the settings of each topic that meets its condition. Returns the other rejections.
