@@ -181,7 +181,10 @@ impl Replica {
         let local_stamp = if is_copy { None } else { stamp };
         let Some(Stamp { node, token }) = local_stamp else {
             // Another registry wrote this record, or a mirror or a restore copied it.
-            if self.is_loaded && self.missing_at.is_none_or(|missing| record.timestamp > missing) {
+            let is_new = self.missing_at.is_none_or(|missing| record.timestamp > missing);
+            // The CLI appends these records to skip ids, and they assign none.
+            let skips_ids = matches!(applied, Ok(Key::HighestId(_)));
+            if self.is_loaded && is_new && !skips_ids {
                 self.foreign_write = Some(now);
             }
             return;
