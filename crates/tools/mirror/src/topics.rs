@@ -299,6 +299,7 @@ async fn resolve_suspensions(cluster: &Cluster, topics: Vec<&mut Settings>) {
 pub(crate) async fn alter(
     cluster: &mut Cluster,
     topics: &[(&str, MirrorCondition, Changes)],
+    validate_only: bool,
 ) -> Outcome<Vec<Failure>> {
     let config = |(name, value): &(&str, Option<String>)| AlterableConfig {
         name: (*name).into(),
@@ -314,8 +315,11 @@ pub(crate) async fn alter(
             configs: changes.iter().map(config).collect(),
             unknown_tagged_fields: condition.fields(),
         });
-        let request =
-            IncrementalAlterConfigsRequest { resources: resources.collect(), ..Default::default() };
+        let request = IncrementalAlterConfigsRequest {
+            resources: resources.collect(),
+            validate_only,
+            ..Default::default()
+        };
         let response = cluster.call_controller(&request, i16::MAX).await?;
         for result in response.responses.iter().filter(|it| it.error_code != WRONG_STATE.code()) {
             let what =

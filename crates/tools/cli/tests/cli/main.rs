@@ -20,6 +20,7 @@ mod dry_runs;
 mod founding;
 mod groups;
 mod lag;
+mod mirror;
 mod profiles;
 mod reassign;
 mod records;

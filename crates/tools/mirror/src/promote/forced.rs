@@ -1,15 +1,17 @@
 //! A promotion without the source. In a disaster the destination may be degraded too, so only the changes of state
 //! must succeed; a failure of another step is a warning.
 
-use ottla_client::failure::{Outcome, check};
-use ottla_client::{Cluster, TopicPartition, now_millis};
+use ottla_client::failure::{Failure, Outcome, check};
+use ottla_client::{Cluster, TopicPartition, now_millis, retry_until};
 use ottla_protocol::mirror::MirrorState::{Active, Promoting};
+use ottla_protocol::records::Record;
 
 use super::{Promoter, Report};
+use crate::batches::fetch_records;
 use crate::checkpoint::Promotion;
 use crate::groups::{self, Listing, Query};
 use crate::inventory::{Inventory, Topic};
-use crate::layout::Layout;
+use crate::layout::{Layout, Leader};
 use crate::offsets::{self, Bound, Found};
 use crate::store::Store;
 use crate::{Coverage, Selection, TopicSelection};
@@ -19,13 +21,14 @@ pub async fn forced(
     destination: &mut Cluster,
     topics: &TopicSelection,
     groups: &Selection,
+    dry_run: bool,
 ) -> Outcome<Report> {
     let mut store = Store::default();
     let loaded = store.refresh(destination).await;
     let inventory = Inventory::read(destination, topics, &store).await?;
     let missing = describe_missing(&inventory, &store, topics)
         .unwrap_or_else(|failure| vec![format!("topics may be missing: {failure}")]);
-    let mut promoter = Promoter::new(destination, store, inventory);
+    let mut promoter = Promoter::new(destination, store, inventory, dry_run);
     promoter.report.warnings.extend(missing);
     if promoter.topics.is_empty() {
         return Ok(promoter.report);
@@ -81,6 +84,31 @@ pub async fn forced(
     promoter.finish().await
 }
 
+/// Visits the committed records of a partition, which may still belong to a mirror topic.
+pub async fn read_partition(
+    cluster: &mut Cluster,
+    name: &TopicPartition,
+    visit: &mut dyn FnMut(&Record<'_>) -> Outcome,
+) -> Outcome {
+    let mut next = 0;
+    retry_until(cluster.deadline(), async || {
+        let (_, leader) = Leader::find(cluster, name).await?;
+        let partitions = || [(name.clone(), leader)];
+        next = next.max(offsets::list(cluster, partitions(), Bound::LogStart).await.get(name)?);
+        let end = offsets::list(cluster, partitions(), Bound::HighWatermark).await.get(name)?;
+        while next < end {
+            let from = next;
+            next = fetch_records(cluster, name, leader, from, visit).await?;
+            if next == from {
+                let message = format!("{name} returns no record at offset {next}");
+                return Err(Failure::Unreachable(message));
+            }
+        }
+        Ok(())
+    })
+    .await
+}
+
 /// Names what the selection covers, but the mirror has not copied.
 fn describe_missing(
     inventory: &Inventory,
@@ -121,10 +149,11 @@ fn with_lag(
     }
 }
 
-fn moved(group: &str, name: &TopicPartition, offset: i64) -> String {
+fn moved(group: &str, name: &TopicPartition, offset: i64, dry_run: bool) -> String {
+    let verb = if dry_run { "would start" } else { "now starts" };
     format!(
         "the committed offset of group {group} was outside the log of {name}, and the group \
-        now starts at offset {offset}"
+        {verb} at offset {offset}"
     )
 }
 
@@ -148,7 +177,6 @@ impl Promoter<'_> {
         let listing = Listing::read(self.destination, query).await;
         self.report.warnings.extend(listing.describe_unmatched(groups));
         let Listing { offsets, mut failures, .. } = listing;
-        let conditions = self.conditions(Promoting);
         for (group, mut commits) in offsets {
             commits.retain(|name, commit| {
                 let moved = commit
@@ -157,17 +185,20 @@ impl Promoter<'_> {
                     .min(ends.get(name).unwrap_or(i64::MAX));
                 std::mem::replace(&mut commit.offset, moved) != moved
             });
-            let committed = groups::commit(self.destination, &group, &commits, &conditions)
-                .await
-                .and_then(|rejected| {
-                    for (name, commit) in
-                        commits.iter().filter(|(name, _)| !rejected.contains_key(name))
-                    {
-                        self.report.warnings.push(moved(&group, name, commit.offset));
-                    }
-                    let code = rejected.into_values().find(|code| !groups::is_in_use(*code));
-                    check(format_args!("group {group}"), code.unwrap_or(0), None)
-                });
+            let committed = self.commit(&group, &commits).await.and_then(|rejected| {
+                for (name, commit) in
+                    commits.iter().filter(|(name, _)| !rejected.contains_key(name))
+                {
+                    self.report.warnings.push(moved(
+                        &group,
+                        name,
+                        commit.offset,
+                        self.report.dry_run,
+                    ));
+                }
+                let code = rejected.into_values().find(|code| !groups::is_in_use(*code));
+                check(format_args!("group {group}"), code.unwrap_or(0), None)
+            });
             failures.extend(committed.err());
             self.report.groups.push(group);
         }

@@ -2,7 +2,7 @@
 //!
 //! A promotion first puts the topics into the state `promoting`, in which neither a mirror nor a client changes them.
 //! It then commits the last group offsets, records where the mirrored records end, and removes the state. Each step
-//! can be repeated.
+//! can be repeated. A dry run takes the same steps, but only validates the changes of settings, and skips the others.
 
 mod forced;
 mod history;
@@ -15,15 +15,16 @@ use std::time::{Duration, Instant};
 
 use ottla_client::advice::OTTLA;
 use ottla_client::failure::{Failure, Outcome, failed};
-use ottla_client::{Cluster, retry_until};
+use ottla_client::{Cluster, TopicPartition, retry_until};
 use ottla_protocol::mirror::{MirrorCondition, MirrorState, SOURCE_KEY, STATE_KEY};
 use serde::Serialize;
 
-pub use self::forced::forced;
+pub use self::forced::{forced, read_partition};
 pub use self::planned::{Plan, planned};
 use crate::TopicSelection;
 use crate::advice::operand;
 use crate::checkpoint::Promotion;
+use crate::groups::{self, Commits};
 use crate::inventory::{Inventory, Phase, Topic};
 use crate::store::{ENTRIES_MAX, Entry, Store};
 use crate::topics::{self, Changes};
@@ -35,12 +36,16 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The result of the command.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
+    /// Whether the command only shows what it would do.
+    pub dry_run: bool,
     /// The topics, which are now writable.
     pub topics: Vec<Promoted>,
     /// The groups that have offsets on the newly promoted topics.
     pub groups: Vec<String>,
     /// Warnings for the operator.
     pub warnings: Vec<String>,
+    /// The last id that the schema registry skips after a forced promotion of its topic.
+    pub skipped_schema_id: Option<i32>,
 }
 
 /// One promoted topic.
@@ -56,6 +61,9 @@ pub struct Promoted {
     pub lag_records: Option<i64>,
     /// How long before the promotion the topic was last known to be complete.
     pub lag_ms: Option<i64>,
+    /// The end of each partition's mirrored records; `None` if it is unknown.
+    #[serde(skip)]
+    pub ends: BTreeMap<i32, Option<i64>>,
 }
 
 /// The steps on the destination that both kinds of promotion share.
@@ -77,13 +85,19 @@ impl Report {
             already_promoted,
             lag_records,
             lag_ms,
+            ends: promotion.ends.clone(),
         });
     }
 }
 
 impl<'a> Promoter<'a> {
-    fn new(destination: &'a mut Cluster, store: Store, inventory: Inventory) -> Self {
-        let (mut topics, mut report) = (BTreeMap::new(), Report::default());
+    fn new(
+        destination: &'a mut Cluster,
+        store: Store,
+        inventory: Inventory,
+        dry_run: bool,
+    ) -> Self {
+        let (mut topics, mut report) = (BTreeMap::new(), Report { dry_run, ..Report::default() });
         for (name, topic) in inventory.topics {
             match &topic.phase {
                 Phase::Promoted(promotion) => report.add(&name, promotion, true),
@@ -119,7 +133,11 @@ impl<'a> Promoter<'a> {
         });
         let all: Vec<_> = all.filter(|(.., changes)| !changes.is_empty()).collect();
         retry_until(self.destination.deadline(), async || {
-            topics::alter(self.destination, &all).await?.into_iter().next().map_or(Ok(()), Err)
+            topics::alter(self.destination, &all, self.report.dry_run)
+                .await?
+                .into_iter()
+                .next()
+                .map_or(Ok(()), Err)
         })
         .await
     }
@@ -135,6 +153,9 @@ impl<'a> Promoter<'a> {
 
     /// Waits until every unfenced broker enforces the state.
     async fn await_state(&mut self, state: Option<MirrorState>) -> Outcome {
+        if self.report.dry_run {
+            return Ok(());
+        }
         let (cluster, names) = (&mut *self.destination, self.topics.keys());
         retry_until(cluster.deadline(), async || {
             cluster.use_next_broker();
@@ -158,6 +179,19 @@ impl<'a> Promoter<'a> {
         .await
     }
 
+    /// Commits a group's offsets, and returns the error codes of the rejected ones.
+    async fn commit(
+        &mut self,
+        group: &str,
+        commits: &Commits,
+    ) -> Outcome<BTreeMap<TopicPartition, i16>> {
+        if self.report.dry_run {
+            return Ok(BTreeMap::new());
+        }
+        let conditions = self.conditions(MirrorState::Promoting);
+        groups::commit(self.destination, group, commits, &conditions).await
+    }
+
     /// Adds each topic's promotion to the report and to the store.
     async fn record(&mut self, promotions: Vec<Promotion>) -> Outcome {
         let mut entries = Vec::new();
@@ -171,6 +205,9 @@ impl<'a> Promoter<'a> {
                 ));
             }
             entries.push(Entry::Promotion(topic.id, promotion));
+        }
+        if self.report.dry_run {
+            return Ok(());
         }
         for entries in entries.chunks(ENTRIES_MAX) {
             let deadline = self.destination.deadline();

@@ -33,6 +33,8 @@ pub struct Plan {
     pub wait: Duration,
     /// Whether to continue although groups or topics may be left behind.
     pub allows_loss: bool,
+    /// Whether to only check the promotion.
+    pub dry_run: bool,
     /// Prints a line of progress.
     pub log: fn(&str),
 }
@@ -67,7 +69,7 @@ pub async fn planned(
         let first = coverage.missing_topics.first().map_or("", |missing| &missing.message);
         failed(format_args!("nothing was promoted, because {failure}: {first}"))
     })?;
-    let mut promoter = Promoter::new(destination, store, inventory);
+    let mut promoter = Promoter::new(destination, store, inventory, plan.dry_run);
     let warnings = &mut promoter.report.warnings;
     for name in &coverage.unmirrored_topics {
         let reason = if plan.topics.admits(name)? { "" } else { ", and is excluded" };
@@ -194,9 +196,8 @@ impl Promoter<'_> {
         let offsets = self.final_offsets(source, idle).await?;
         self.check_coordinators(source, idle, plan).await?;
         self.copy_settings(source).await?;
-        let conditions = self.conditions(Promoting);
         for (group, commits) in &offsets {
-            let rejected = groups::commit(self.destination, group, commits, &conditions).await?;
+            let rejected = self.commit(group, commits).await?;
             self.check_rejected(group, commits, &rejected).await?;
             self.report.groups.push(group.clone());
         }

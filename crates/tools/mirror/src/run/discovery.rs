@@ -438,7 +438,10 @@ impl Discovery {
                 .filter(|it| it.origin.find(&source, name).is_ok())?;
             Some((name.as_str(), active(topic.id), changes.clone()))
         });
-        let failures = topics::alter(&mut self.destination, &changes.collect::<Vec<_>>()).await?;
+        let validate_only = false;
+        let failures =
+            topics::alter(&mut self.destination, &changes.collect::<Vec<_>>(), validate_only)
+                .await?;
         round.problems.extend(failures.iter().map(ToString::to_string));
         Ok(())
     }

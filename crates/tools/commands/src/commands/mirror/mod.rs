@@ -1,6 +1,7 @@
 //! `ottla mirror`: the options of the commands in `ottla_mirror`.
 
 mod output;
+mod schema_ids;
 
 use std::num::NonZeroU64;
 use std::path::PathBuf;
@@ -153,6 +154,9 @@ struct PromoteArgs {
     /// How long to wait for the mirror to copy the last records, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 60_000, conflicts_with = "force")]
     wait_ms: u64,
+    /// Run the checks and show the result, without promoting anything
+    #[arg(long)]
+    dry_run: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -231,8 +235,8 @@ pub(crate) fn run(MirrorArgs { common, command }: &MirrorArgs) -> Outcome {
         }),
         Command::Promote(args) => with_cluster(common, async |destination, out| {
             let (topics, groups) = (args.topics.selection()?, args.groups.selection()?);
-            let report = if args.force {
-                promote::forced(destination, &topics, &groups).await?
+            let mut report = if args.force {
+                promote::forced(destination, &topics, &groups, args.dry_run).await?
             } else {
                 let (quiet, wait) =
                     (Duration::from_millis(args.quiet_ms), Duration::from_millis(args.wait_ms));
@@ -242,12 +246,14 @@ pub(crate) fn run(MirrorArgs { common, command }: &MirrorArgs) -> Outcome {
                     quiet,
                     wait,
                     allows_loss: args.allow_loss,
+                    dry_run: args.dry_run,
                     log: |line| print_error(line),
                 };
                 promote::planned(destination, &mut args.source.connect(common).await?, &plan)
                     .await?
             };
-            output::promotion(&report, out)
+            let skipped = schema_ids::skip(destination, &mut report).await;
+            skipped.and(output::promotion(&report, out))
         }),
     }
 }

@@ -118,11 +118,17 @@ pub(super) fn verification(verification: &Verification, out: &mut Out) -> Outcom
 
 pub(super) fn promotion(report: &Report, out: &mut Out) -> Outcome {
     warn(&report.warnings);
+    let new_state = if report.dry_run { "would be promoted" } else { "promoted" };
+    let (skips, last_note) = if report.dry_run {
+        ("would skip", "Nothing was changed.")
+    } else {
+        ("skips", "Restart the clients with the destination's address.")
+    };
     out.report(&json!(report), || {
         let rows = report.topics.iter().map(|it| {
             json!({
                 "topic": it.topic,
-                "state": if it.already_promoted { "already promoted" } else { "promoted" },
+                "state": if it.already_promoted { "already promoted" } else { new_state },
                 "forced": it.forced,
                 "lag_records": it.lag_records,
                 "lag_time": it.lag_ms.map(show_duration),
@@ -134,7 +140,10 @@ pub(super) fn promotion(report: &Report, out: &mut Out) -> Outcome {
         let notes = [
             report.topics.iter().any(|it| it.forced).then(|| forced.to_owned()),
             (!report.groups.is_empty()).then(|| format!("Groups with offsets: {}", report.groups.join(", "))),
-            Some("Restart the clients with the destination's address.".to_owned()),
+            report.skipped_schema_id.map(|id| {
+                format!("Ottla's schema registry {skips} the ids up to {id}, so that it reuses none of the source's.")
+            }),
+            Some(last_note.to_owned()),
         ];
         let columns = ["topic", "state", "forced", "lag_records", "lag_time"];
         with_notes(&table(&columns, &rows.collect::<Vec<_>>()), notes.into_iter().flatten())
