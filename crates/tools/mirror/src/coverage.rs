@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use ottla_client::Cluster;
+use ottla_client::advice::{OTTLA, operands};
 use ottla_client::failure::{Outcome, failed};
 use serde::Serialize;
 
@@ -26,7 +27,7 @@ pub struct Coverage {
     pub missing_topics: Vec<MissingTopic>,
     /// Why further topics or groups may be missing.
     pub warnings: Vec<String>,
-    /// Those of the warnings that stop a planned promotion.
+    /// Those of the warnings that stop a planned promotion, and fail a verification.
     #[serde(skip)]
     pub(crate) losses: Vec<String>,
 }
@@ -134,7 +135,7 @@ impl Coverage {
         if copy.origin.cluster_id() != origin.cluster_id() {
             return false;
         }
-        self.warnings.push(format!(
+        self.add_loss(format!(
             "the source has recreated topic {name}, whose earlier copy is promoted; the new topic is not copied"
         ));
         true
@@ -161,8 +162,7 @@ impl Coverage {
                      mirror's arguments, or add `--exclude {}`",
                     pattern_of([name.as_str()])
                 );
-                self.warnings.push(loss.clone());
-                self.losses.push(loss);
+                self.add_loss(loss);
             }
         }
         Ok(())
@@ -172,6 +172,22 @@ impl Coverage {
         self.warnings.extend(warnings);
         self.warnings.sort();
         self.warnings.dedup();
+    }
+
+    pub(crate) fn add_loss(&mut self, loss: String) {
+        self.warnings.push(loss.clone());
+        self.losses.push(loss);
+    }
+
+    /// Fails if a selected topic may have no copy.
+    pub fn require_certainty(&self) -> Outcome {
+        self.require_all()?;
+        if self.losses.is_empty() {
+            return Ok(());
+        }
+        Err(failed(
+            "selected topics may lack a copy; follow the warnings above, or name the topics to verify",
+        ))
     }
 
     /// Fails if a selected topic has no copy.
@@ -247,8 +263,9 @@ pub(crate) fn describe_replaced(name: &str) -> String {
 pub(crate) fn describe_ordinary(name: &str) -> String {
     format!(
         "topic {name} is not mirrored: the destination has an ordinary topic of that name; check -b. To copy the \
-         topic, stop its clients on the destination (they would recreate it) and run `ottla topic delete {name} \
-         -b DESTINATION`, which loses its records there. {}",
+         topic, stop its clients on the destination (they would recreate it) and run `{OTTLA} topic delete {}`, \
+         which loses its records there. {}",
+        operands(&[name]),
         describe_exclusion(name)
     )
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_client::Cluster;
 use ottla_client::failure::{Failure, Outcome, check, failed};
+use ottla_metadata::SuspendedRetention;
 use ottla_protocol::Uuid;
 use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_protocol::messages::incremental_alter_configs_request::{
@@ -270,13 +271,32 @@ pub(crate) async fn describe_at_leaders(
             Err(first) => describe(cluster, None, names).await.map_err(|_| first)?,
         });
     }
+    resolve_suspensions(cluster, found.values_mut().flatten().collect()).await;
     Ok(found)
+}
+
+/// Makes each suspended retention that is inherited name this cluster's default, because the destination would resume
+/// its own. If the default is unknown, the copy keeps all records.
+async fn resolve_suspensions(cluster: &Cluster, topics: Vec<&mut Settings>) {
+    const KEY: &str = SuspendedRetention::KEY;
+    let values = topics.into_iter().filter_map(|settings| settings.0.get_mut(KEY));
+    let inherited: Vec<_> = values
+        .filter(|value| SuspendedRetention::parse(value) == Some(SuspendedRetention::Inherited))
+        .collect();
+    if inherited.is_empty() {
+        return;
+    }
+    let resolved = cluster.suspended_default_retention().await;
+    for value in inherited {
+        *value = adapt(KEY, &resolved);
+    }
 }
 
 /// Changes the settings of each topic that meets its condition. Returns the other rejections.
 pub(crate) async fn alter(
     cluster: &mut Cluster,
     topics: &[(&str, MirrorCondition, Changes)],
+    validate_only: bool,
 ) -> Outcome<Vec<Failure>> {
     let config = |(name, value): &(&str, Option<String>)| AlterableConfig {
         name: (*name).into(),
@@ -292,8 +312,11 @@ pub(crate) async fn alter(
             configs: changes.iter().map(config).collect(),
             unknown_tagged_fields: condition.fields(),
         });
-        let request =
-            IncrementalAlterConfigsRequest { resources: resources.collect(), ..Default::default() };
+        let request = IncrementalAlterConfigsRequest {
+            resources: resources.collect(),
+            validate_only,
+            ..Default::default()
+        };
         let response = cluster.call_controller(&request, i16::MAX).await?;
         for result in response.responses.iter().filter(|it| it.error_code != WRONG_STATE.code()) {
             let what =

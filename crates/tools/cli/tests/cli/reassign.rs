@@ -1,7 +1,7 @@
 //! Drain, balance, replication factor changes and node replacement on clusters with racks and failures.
 
 use crate::support::nodes::Nodes;
-use crate::support::{run_command, until};
+use crate::support::{AUTHORIZER, run_command, until};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -263,6 +263,21 @@ fn a_user_without_access_to_topic_configs_plans_and_adds_replicas() {
 }
 
 #[test]
+fn the_drain_of_a_dead_broker_fails_while_acls_may_hide_its_replicas() {
+    let settings = AUTHORIZER.map(|(key, value)| format!("{key}={value}\n")).concat();
+    let mut nodes = Nodes::start("drain-hidden", &[(BOTH, ""), ("broker", "")], &settings);
+    nodes.ok("kafka-topics --create --topic secret --replica-assignment 2");
+    nodes.ok("acl add bob read topic secret");
+    nodes.process(2).stop();
+    until("the ACL", || !nodes.ok("topic list").contains("secret"));
+    for line in ["cluster drain 2", "cluster drain 2 --execute"] {
+        assert_has(&nodes.exits(1, line), "lacks Describe on topic secret");
+    }
+    // A running broker lists its replicas.
+    nodes.ok("cluster drain 1");
+}
+
+#[test]
 fn the_disk_of_the_last_replica_in_sync_is_not_replaced_silently() {
     let mut nodes = Nodes::in_racks("last-isr", &[(BOTH, "a"), ("broker", "a"), ("broker", "a")]);
     nodes.ok("kafka-topics --create --topic orders --replica-assignment 3:2 --config min.insync.replicas=1");
@@ -273,6 +288,8 @@ fn the_disk_of_the_last_replica_in_sync_is_not_replaced_silently() {
     std::fs::remove_dir_all(nodes.path("3")).unwrap();
     let line = format!("cluster replace-disk --config {} --start false", nodes.config(3).display());
     assert_has(&nodes.exits(1, &line), "no in-sync replica of orders-0 is running");
+    assert_has(&nodes.exits(1, &format!("{line} --dry-run")), "no in-sync replica of orders-0");
+    assert_has(&nodes.ok(&format!("{line} --allow-data-loss --dry-run")), "Would format");
     assert!(!nodes.path("3").exists());
     assert_has(&nodes.exits(1, &format!("{line} --allow-data-loss")), "Formatted");
 }

@@ -65,7 +65,7 @@ fn one_denied_topic_or_group_prevents_the_whole_change() {
         "describe group closed",
         "all topic hidden --deny",
         "describe topic closed",
-        "describe cluster",
+        "describe cluster --allow-loss",
     ] {
         ok(&at(&format!("acl add ANONYMOUS {acl}")));
     }

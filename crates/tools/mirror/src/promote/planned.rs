@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use ottla_client::advice::OTTLA;
 use ottla_client::failure::{Outcome, check, failed};
 use ottla_client::{Cluster, TopicPartition, is_retriable, retry_until};
 use ottla_protocol::mirror::MirrorState::{Active, Promoting};
@@ -17,7 +18,7 @@ use crate::inventory::Inventory;
 use crate::layout::{Layout, Leader};
 use crate::offsets::{self, Bound};
 use crate::store::Store;
-use crate::{Coverage, Selection, TopicSelection, batches, topics, visibility};
+use crate::{Coverage, Selection, TopicSelection, advice, batches, topics, visibility};
 
 /// The options of a planned promotion.
 #[derive(Debug)]
@@ -32,6 +33,8 @@ pub struct Plan {
     pub wait: Duration,
     /// Whether to continue although groups or topics may be left behind.
     pub allows_loss: bool,
+    /// Whether to only check the promotion.
+    pub dry_run: bool,
     /// Prints a line of progress.
     pub log: fn(&str),
 }
@@ -66,7 +69,7 @@ pub async fn planned(
         let first = coverage.missing_topics.first().map_or("", |missing| &missing.message);
         failed(format_args!("nothing was promoted, because {failure}: {first}"))
     })?;
-    let mut promoter = Promoter::new(destination, store, inventory);
+    let mut promoter = Promoter::new(destination, store, inventory, plan.dry_run);
     let warnings = &mut promoter.report.warnings;
     for name in &coverage.unmirrored_topics {
         let reason = if plan.topics.admits(name)? { "" } else { ", and is excluded" };
@@ -131,7 +134,7 @@ impl Promoter<'_> {
         while let Some(lag) = self.find_lag(source).await? {
             if started.elapsed() >= plan.wait {
                 return Err(failed(format_args!(
-                    "{lag} after {:?}; check `ottla mirror status`, and repeat the command",
+                    "{lag} after {:?}; check `{OTTLA} mirror status`, and repeat the command",
                     plan.wait
                 )));
             }
@@ -172,7 +175,8 @@ impl Promoter<'_> {
                 Some(position) => {
                     return Err(failed(format_args!(
                         "the source's end offset of {name} was {end}, but the mirror is at {position}; stop the \
-                         producers, and run `ottla mirror verify`"
+                         producers, and run `{}`",
+                        advice::verify(&name.topic)
                     )));
                 }
             }
@@ -192,13 +196,12 @@ impl Promoter<'_> {
         let offsets = self.final_offsets(source, idle).await?;
         self.check_coordinators(source, idle, plan).await?;
         self.copy_settings(source).await?;
-        let conditions = self.conditions(Promoting);
         for (group, commits) in &offsets {
-            let rejected = groups::commit(self.destination, group, commits, &conditions).await?;
+            let rejected = self.commit(group, commits).await?;
             self.check_rejected(group, commits, &rejected).await?;
             self.report.groups.push(group.clone());
         }
-        self.report.warnings.extend(idle.losses.iter().chain(&idle.unchecked).cloned());
+        self.report.warnings.extend(idle.losses.iter().cloned());
         self.check_still_idle(source, idle, plan).await?;
         let promotions = self.topics.iter().map(|(name, topic)| {
             let ends =

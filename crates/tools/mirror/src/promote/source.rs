@@ -20,10 +20,8 @@ pub(super) struct IdleSource {
     pub(super) denied: Vec<String>,
     /// The selected share groups, whatever their topics.
     pub(super) share_groups: Vec<String>,
-    /// Why groups may be left behind.
+    /// Why groups or records may be left behind.
     pub(super) losses: Vec<String>,
-    /// A warning if the source does not tell its log end offsets.
-    pub(super) unchecked: Option<String>,
 }
 
 impl IdleSource {
@@ -46,9 +44,10 @@ impl IdleSource {
             let doubt = listing.doubt.as_ref().map(|it| {
                 format!("source: {it}; grant Describe on that topic, or wait for the brokers")
             });
-            let losses = [doubt, listing.denial(), hidden].into_iter().flatten().collect();
+            let losses =
+                [doubt, listing.denial(), hidden, unchecked].into_iter().flatten().collect();
             let Listing { offsets, denied, .. } = listing;
-            Ok(Self { ends, offsets, denied, share_groups, losses, unchecked })
+            Ok(Self { ends, offsets, denied, share_groups, losses })
         })
         .await
     }
@@ -86,7 +85,7 @@ async fn stable_ends(
     }
 }
 
-/// With too few in-sync replicas, the high watermark hides writes with `acks=1`. Returns a warning if the source
+/// With too few in-sync replicas, the high watermark hides writes with `acks=1`. Describes that loss if the source
 /// rejects the lookup, as one that is not Apache Kafka may.
 async fn check_log_ends(
     source: &mut Cluster,

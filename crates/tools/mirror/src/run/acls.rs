@@ -11,6 +11,7 @@ use ottla_client::failure::{Outcome, failed};
 use ottla_security::ResourceType;
 
 use super::shared::Shared;
+use crate::advice::of_source;
 
 const COPIED: [ResourceType; 3] =
     [ResourceType::Topic, ResourceType::Group, ResourceType::TransactionalId];
@@ -45,10 +46,8 @@ async fn copy(shared: &Shared, source: &mut Cluster, destination: &mut Cluster) 
     {
         return Err(failed("the source is another cluster"));
     }
-    let mut missing = source
-        .describe_acls(&ANY_FILTER)
-        .await
-        .map_err(|it| failed(format_args!("source: {it}")))?;
+    let mut missing =
+        source.describe_acls(&ANY_FILTER).await.map_err(|it| failed(of_source(it)))?;
     let present = destination.describe_acls(&ANY_FILTER).await?;
     let present: BTreeSet<_> = present.iter().map(sort_key).collect();
     missing.retain(|acl| {

@@ -13,6 +13,7 @@ use ottla_protocol::messages::fetch_response::PartitionData;
 use super::ends::{End, Ends};
 use super::shared::{Claim, Route, Shared};
 use super::validation::Validation;
+use crate::advice::of_source;
 use crate::batches::{self, Converted, Markers};
 use crate::checkpoint::{Cause, Sample, Stop};
 use crate::epochs::{self, EpochEnd};
@@ -73,7 +74,7 @@ impl From<Stop> for Halt {
 
 impl Halt {
     pub(super) fn source(failure: impl std::borrow::Borrow<Failure>) -> Self {
-        Self::Retry(format!("source: {}", failure.borrow()))
+        Self::Retry(of_source(failure.borrow()))
     }
 
     pub(super) fn destination(failure: impl std::borrow::Borrow<Failure>) -> Self {

@@ -14,6 +14,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 
 use super::shared::{Shared, Topic};
 use super::validation::Validation;
+use crate::advice::of_source;
 use crate::layout::{Layout, TopicLayout};
 use crate::scope::Scope;
 use crate::store::Store;
@@ -277,7 +278,7 @@ impl Discovery {
                 stop.cause,
                 stop.explain(name)
             )),
-            (_, Some((_, Err(failure)))) => round.problems.push(format!("source: {failure}")),
+            (_, Some((_, Err(failure)))) => round.problems.push(of_source(failure)),
             (_, Some((original, Ok(wanted)))) => {
                 topic.tombstone_retention_ms = wanted.tombstone_retention_ms();
                 let changes = self.allowed_changes(round, &topic, &settings, &wanted);
@@ -292,7 +293,7 @@ impl Discovery {
     fn plan_creation(&self, round: &mut Round, source: &Layout, name: &str, original: Side<'_>) {
         let Some((layout, described)) = original else {
             if let Some(error) = source.errors.get(name) {
-                round.reject(name, format!("source: {error}"));
+                round.reject(name, of_source(error));
             } else {
                 round.awaited.insert(name.to_owned());
                 round.reject(name, format!("source: topic {name} does not exist"));
@@ -301,7 +302,7 @@ impl Discovery {
         };
         match described {
             Ok(settings) => round.to_create.push(self.new_topic(source, name, layout, &settings)),
-            Err(failure) => round.reject(name, format!("source: {failure}")),
+            Err(failure) => round.reject(name, of_source(failure)),
         }
     }
 
@@ -438,7 +439,10 @@ impl Discovery {
                 .filter(|it| it.origin.find(&source, name).is_ok())?;
             Some((name.as_str(), active(topic.id), changes.clone()))
         });
-        let failures = topics::alter(&mut self.destination, &changes.collect::<Vec<_>>()).await?;
+        let validate_only = false;
+        let failures =
+            topics::alter(&mut self.destination, &changes.collect::<Vec<_>>(), validate_only)
+                .await?;
         round.problems.extend(failures.iter().map(ToString::to_string));
         Ok(())
     }

@@ -12,6 +12,7 @@ use super::holds::{Description, Holds};
 use super::shared::{Claim, Shared};
 use super::snapshot::{Hold, Snapshot};
 use crate::TopicSelection;
+use crate::advice::of_source;
 use crate::checkpoint::FAILING_AFTER_MS;
 use crate::groups::{self, Commit, Commits, Listing, OVERDUE_MS, Query};
 use crate::layout::Layout;
@@ -107,7 +108,7 @@ impl Copier {
             Query { groups: &options.groups, topics: &options.topics, require_stable: false };
         let listing = Listing::read(source, query).await;
         let failures = listing.failures.iter().chain(&listing.doubt).map(ToString::to_string);
-        self.problems.extend(failures.chain(listing.denial()).map(|it| format!("source: {it}")));
+        self.problems.extend(failures.chain(listing.denial()).map(of_source));
         self.problems.extend(listing.describe_unmatched(&options.groups));
         let is_complete = listing.failures.is_empty() && listing.denied.is_empty();
         let mut layout = match self.read_layout(source).await {

@@ -62,7 +62,9 @@ pub async fn verify(
     store.refresh(destination).await?;
     let inventory = Inventory::read(destination, selection, &store).await?;
     let (mut coverage, layout) = Coverage::read(source, &inventory, &store, selection).await?;
-    coverage.add_warnings(visibility::warnings(source, selection, false).await);
+    for hidden in visibility::warnings(source, selection, false).await {
+        coverage.add_loss(hidden);
+    }
     let source_settings = topics::describe_at_leaders(source, &layout).await?;
     let queue = RefCell::new(inventory.topics.iter().flat_map(|(name, topic)| {
         let topic_layout =

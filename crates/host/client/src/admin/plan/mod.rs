@@ -13,6 +13,7 @@ mod retention;
 use std::time::Duration;
 
 use ottla_config::Settings;
+use ottla_metadata::SuspendedRetention;
 use ottla_metadata::names::DEAD_LETTERS_TOPIC;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_security::{Acl, Operation};
@@ -136,6 +137,15 @@ impl Cluster {
             Some(((*key).to_owned(), retention::inherited(&broker, key, retention::TOPIC_SOURCE)?))
         };
         keys.iter().filter_map(default).collect()
+    }
+
+    /// The `retention.ms` that suspends this cluster's default, for a copy in another cluster. It keeps all records if the
+    /// default is unknown.
+    pub async fn suspended_default_retention(&self) -> String {
+        let mut own = self.topic_defaults(&[SuspendedRetention::KEY]).await;
+        own.entry(SuspendedRetention::KEY.to_owned()).or_insert_with(|| "-1".to_owned());
+        let suspended = SuspendedRetention::of_overrides(&own).map(|it| it.settings(&own));
+        suspended.unwrap_or(own).remove(SuspendedRetention::KEY).unwrap_or_default()
     }
 
     /// Whether a topic is compacted; `None` if the user may not read its settings, or no broker responds.

@@ -13,7 +13,6 @@ use crate::client::advice::{OTTLA, kafka_tool};
 use crate::client::text::shell_word;
 use crate::failure::{Failure, Outcome, check, failed};
 use crate::io::output::Out;
-use crate::shared::dry_run;
 use crate::shared::messages::{list, warn};
 use crate::shared::problems::{all_checked, first_failure};
 
@@ -80,7 +79,7 @@ async fn check_all(groups: &[&String], scopes: &[TopicScope], cluster: &mut Clus
                 "partition {missing} does not exist; `{OTTLA} topic describe` lists the partitions"
             ))
         }));
-        failures.extend(dry_run::check_topics(cluster, &topics, Operation::Read).await.err());
+        failures.extend(cluster.require_on_topics(&topics, Operation::Read).await.err());
     }
     for group in groups {
         let failure = check_group(group, &topics, cluster).await.err();
@@ -106,7 +105,7 @@ async fn check_group(id: &str, topics: &[String], cluster: &mut Cluster) -> Outc
     let obstacle = match assigned.find(|it| topics.contains(&it.topic)) {
         Some(partition) => format!("is consuming {}", partition.topic),
         None if topics.is_empty() && !members.is_empty() => "has active members".to_owned(),
-        None => return dry_run::check_group(cluster, id, Operation::Delete).await,
+        None => return cluster.require_on_group(id, Operation::Delete).await,
     };
     Err(failed(format_args!(
         "group {id} {obstacle}; stop its members first; `{OTTLA} group describe` lists them"

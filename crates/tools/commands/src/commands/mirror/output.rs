@@ -7,6 +7,7 @@ use ottla_mirror::verify::{Verification, Verified};
 use ottla_mirror::wait::Arrival;
 use serde_json::{Value, json};
 
+use crate::client::advice::with_selection;
 use crate::failure::{Outcome, failed};
 use crate::io::output::{Out, table};
 use crate::shared::problems::warn;
@@ -109,7 +110,7 @@ pub(super) fn verification(verification: &Verification, out: &mut Out) -> Outcom
         )
     });
     match problems.count() {
-        0 => verification.coverage.require_all().and(printed),
+        0 => verification.coverage.require_certainty().and(printed),
         count => {
             Err(failed(format_args!("{count} of {} partitions failed the verification", all.len())))
         }
@@ -118,11 +119,17 @@ pub(super) fn verification(verification: &Verification, out: &mut Out) -> Outcom
 
 pub(super) fn promotion(report: &Report, out: &mut Out) -> Outcome {
     warn(&report.warnings);
+    let new_state = if report.dry_run { "would be promoted" } else { "promoted" };
+    let (skips, last_note) = if report.dry_run {
+        ("would skip", "Nothing was changed.")
+    } else {
+        ("skips", "Restart the clients with the destination's address.")
+    };
     out.report(&json!(report), || {
         let rows = report.topics.iter().map(|it| {
             json!({
                 "topic": it.topic,
-                "state": if it.already_promoted { "already promoted" } else { "promoted" },
+                "state": if it.already_promoted { "already promoted" } else { new_state },
                 "forced": it.forced,
                 "lag_records": it.lag_records,
                 "lag_time": it.lag_ms.map(show_duration),
@@ -134,7 +141,10 @@ pub(super) fn promotion(report: &Report, out: &mut Out) -> Outcome {
         let notes = [
             report.topics.iter().any(|it| it.forced).then(|| forced.to_owned()),
             (!report.groups.is_empty()).then(|| format!("Groups with offsets: {}", report.groups.join(", "))),
-            Some("Restart the clients with the destination's address.".to_owned()),
+            report.skipped_schema_id.map(|id| {
+                format!("Ottla's schema registry {skips} the ids up to {id}, so that it reuses none of the source's.")
+            }),
+            Some(last_note.to_owned()),
         ];
         let columns = ["topic", "state", "forced", "lag_records", "lag_time"];
         with_notes(&table(&columns, &rows.collect::<Vec<_>>()), notes.into_iter().flatten())
@@ -164,6 +174,7 @@ fn left_out(coverage: &Coverage, excluded: &[String]) -> Vec<String> {
 }
 
 fn with_notes(table: &str, notes: impl Iterator<Item = String>) -> String {
-    let notes: Vec<_> = notes.map(|note| crate::client::text::escape(&note).into_owned()).collect();
+    let notes: Vec<_> =
+        notes.map(|note| with_selection(&crate::client::text::escape(&note))).collect();
     format!("{}\n\n{}", table.trim_end(), notes.join("\n")).trim_end().to_owned()
 }

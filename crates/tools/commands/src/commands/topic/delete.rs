@@ -16,8 +16,8 @@ use crate::io::output::Out;
 use crate::pattern::Pattern;
 use crate::shared::consent::{self, Consent};
 use crate::shared::messages::warn;
+use crate::shared::optional;
 use crate::shared::problems::{all_checked, first_failure};
-use crate::shared::{dry_run, optional};
 
 pub(super) const EXAMPLES: &str = "Examples:
   ottla topic delete orders
@@ -101,7 +101,7 @@ async fn check_all(topics: &[String], cluster: &mut Cluster) -> Outcome {
     found.retain(|it| it.error_code == 0);
     let existing = topic_names(&found);
     if needs_topic_acls {
-        failures.extend(dry_run::check_topics(cluster, &existing, Operation::Delete).await.err());
+        failures.extend(cluster.require_on_topics(&existing, Operation::Delete).await.err());
     }
     failures.extend(check_restores(existing, cluster).await.err());
     all_checked(failures)
@@ -148,7 +148,7 @@ async fn preview(args: &Args, topics: &[String], cluster: &mut Cluster, out: &mu
         });
     out.rows(&["topic", "partitions", "offsets", "state"], rows.collect())?;
     check_enabled(cluster).await?;
-    dry_run::check_topics(cluster, &existing, Operation::Delete).await?;
+    cluster.require_on_topics(&existing, Operation::Delete).await?;
     check_restores(existing, cluster).await?;
     out.note(if args.dry_run {
         "\nNothing was deleted."

@@ -11,7 +11,6 @@ use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, check, failed};
 use crate::io::output::Out;
 use crate::shared::consent;
-use crate::shared::dry_run;
 use crate::shared::messages::warn;
 use crate::shared::problems::first_failure;
 
@@ -136,7 +135,7 @@ async fn explain_failures(failures: Vec<Failure>, topic: &str, cluster: &mut Clu
 async fn check_trimmable(topic: &str, cluster: &mut Cluster) -> Outcome {
     const POLICY: &str = "cleanup.policy";
     let topics = [topic.to_owned()];
-    dry_run::check_topics(cluster, &topics, Operation::Delete).await?;
+    cluster.require_on_topics(&topics, Operation::Delete).await?;
     if !cluster.denied_topics(&topics, Operation::DescribeConfigs).await?.is_empty() {
         return Ok(());
     }

@@ -26,7 +26,6 @@ pub(crate) use self::executor::execute;
 pub(crate) use self::job::Job;
 pub(crate) use self::journal::warn_of_records;
 pub(crate) use self::survey::{Status, View};
-use super::dry_run;
 use crate::client::Cluster;
 use crate::failure::Outcome;
 use crate::time::parse_timeout;
@@ -74,7 +73,7 @@ pub(crate) async fn check_permissions(
         cluster.require_on_cluster(Operation::AlterConfigs).await?;
         let copied = changes.iter().filter(|change| change.adding().next().is_some());
         let topics: BTreeSet<_> = copied.map(|change| change.topic.to_string()).collect();
-        dry_run::check_topics(cluster, &Vec::from_iter(topics), Operation::AlterConfigs).await?;
+        cluster.require_on_topics(&Vec::from_iter(topics), Operation::AlterConfigs).await?;
     }
     Ok(())
 }

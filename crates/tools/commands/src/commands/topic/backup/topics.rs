@@ -127,7 +127,7 @@ async fn describe_topic(
         && retention.value.as_deref().and_then(SuspendedRetention::parse)
             == Some(SuspendedRetention::Inherited)
     {
-        retention.value = Some(portable_suspension(cluster).await);
+        retention.value = Some(cluster.suspended_default_retention().await);
     }
     let policy = entries.iter().find(|entry| entry.name == "cleanup.policy");
     let is_compacted =
@@ -152,15 +152,6 @@ async fn describe_topic(
         records: BTreeMap::new(),
     };
     Ok(Source { topic, id: metadata.topic_id, is_compacted })
-}
-
-/// The `retention.ms` for a suspended topic that inherits its retention. Another cluster has another default to resume,
-/// so the value names this cluster's, or keeps all records if that is unknown.
-async fn portable_suspension(cluster: &Cluster) -> String {
-    let mut own = cluster.topic_defaults(&[SuspendedRetention::KEY]).await;
-    own.entry(SuspendedRetention::KEY.to_owned()).or_insert_with(|| "-1".to_owned());
-    let suspended = SuspendedRetention::of_overrides(&own).map(|it| it.settings(&own));
-    suspended.unwrap_or(own).remove(SuspendedRetention::KEY).unwrap_or_default()
 }
 
 /// Fails if a topic was created again during the backup, which would then mix the records of two topics.

@@ -34,7 +34,6 @@ use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::properties::Properties;
 use crate::runtime::until_signal;
-use crate::shared::dry_run;
 use crate::shared::registry::records::DecodeArgs;
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -120,12 +119,11 @@ async fn check_visibility(args: &Args, cluster: &mut Cluster) -> Outcome {
             "{FALLBACK_TOPIC} needs --confirm with the topics to redrive; --dry-run lists them"
         )));
     }
-    dry_run::check_group(cluster, args.group.as_deref().unwrap_or_default(), Operation::Read)
-        .await?;
+    cluster.require_on_group(args.group.as_deref().unwrap_or_default(), Operation::Read).await?;
     if args.confirm.is_empty() {
         return Ok(());
     }
-    dry_run::check_topics(cluster, &args.confirm, Operation::Read).await
+    cluster.require_on_topics(&args.confirm, Operation::Read).await
 }
 
 pub(crate) async fn run(
@@ -150,7 +148,7 @@ pub(crate) async fn run(
     let mut report = Report::new(args, &progress.group);
     report.plan(&routes, &topics, cluster, out).await;
     let writer = if args.dry_run {
-        dry_run::check_group(cluster, &progress.group, Operation::Read).await?;
+        cluster.require_on_group(&progress.group, Operation::Read).await?;
         None
     } else {
         check_repeats()?;

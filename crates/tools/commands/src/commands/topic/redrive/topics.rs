@@ -11,7 +11,6 @@ use super::letter::Origin;
 use super::survey::Routes;
 use crate::client::{Cluster, TopicPartition, partition_of};
 use crate::failure::{Failure, Outcome, failed};
-use crate::shared::dry_run;
 use crate::shared::messages::warn;
 
 pub(super) struct Topics<'a> {
@@ -139,7 +138,7 @@ impl<'a> Topics<'a> {
         }
         let count = cluster.topic_without_waiting(target).await?.partitions.len();
         let names = [target.to_owned()];
-        dry_run::check_topics(cluster, &names, Operation::Write).await?;
+        cluster.require_on_topics(&names, Operation::Write).await?;
         if !self.args.allow_compacted {
             check_not_compacted(target, cluster).await?;
         }
