@@ -63,7 +63,8 @@ pub fn with_start(text: &str, start: &str) -> String {
 fn lacks_selection(command: &str) -> bool {
     let mut options = command.split(' ').take_while(|word| *word != "--");
     let connects = options.next().is_some_and(|name| CLUSTER_COMMANDS.contains(&name));
-    connects && !options.any(|word| ["-b", "-C", "--profile", "--local"].contains(&word))
+    let selectors = ["-b", "--brokers", "-C", "--client-config", "--profile", "--local"];
+    connects && !options.any(|word| selectors.iter().any(|option| word.starts_with(option)))
 }
 
 fn option_words(options: &[(&str, String)]) -> String {

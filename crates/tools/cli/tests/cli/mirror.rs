@@ -64,11 +64,10 @@ fn a_forced_promotion_skips_the_schema_ids_that_were_not_mirrored() {
     drop(running);
     assert_eq!(register(&original, "long"), 2);
     ok(&format!("schema delete long --registry {original}"));
-    assert!(
-        fails(&format!("schema mode long --set import --registry {original}"))
-            .1
-            .contains("--allow-loss")
-    );
+    for scope in ["long", ":.:long"] {
+        let (_, error) = fails(&format!("schema mode {scope} --set import --registry {original}"));
+        assert!(error.contains("--allow-loss"), "{scope}: {error}");
+    }
 
     let promote = format!("mirror promote --all --force {at}");
     let report = json(&promote);

@@ -53,12 +53,7 @@ pub(super) fn run(args: &Args) -> Outcome {
     args.rollouts.iter().for_each(Rollout::wait);
     let program = std::env::current_exe()
         .map_err(|error| failed(format_args!("failed to find the ottla executable: {error}")))?;
-    for line in &commands {
-        // An earlier command may remove the cause of a failure, such as a missing ACL.
-        if let Ok(losses) = line.losses() {
-            line.check(&losses, 0)?;
-        }
-    }
+    check_all(&commands, args.dry_run)?;
     if args.dry_run {
         for line in &commands {
             print_error(format_args!("Would run: {}", command_line(&line.words)));
@@ -78,6 +73,33 @@ pub(super) fn run(args: &Args) -> Outcome {
                  and run all commands again",
                 commands.len()
             )));
+        }
+    }
+    Ok(())
+}
+
+/// Plans the lines that do not depend on earlier ones. Each line is planned again before it runs.
+fn check_all(lines: &[Line], is_dry_run: bool) -> Outcome {
+    let mut has_changed_acls = false;
+    for line in lines {
+        let is_acl = matches!(line.command, Parsed::Acl(_));
+        if is_acl && has_changed_acls {
+            continue;
+        }
+        has_changed_acls |= is_acl;
+        match line.losses() {
+            Ok(losses) => line.check(&losses, 0)?,
+            Err(failure @ (Failure::Unreachable(_) | Failure::Access(_))) if is_dry_run => {
+                return Err(failure);
+            }
+            // An earlier command may remove the cause of a failure, such as a missing ACL.
+            Err(failure) if is_dry_run => {
+                print_error(format_args!(
+                    "ottla: `{}` is not planned yet: {failure}",
+                    command_line(&line.words)
+                ));
+            }
+            Err(_) => {}
         }
     }
     Ok(())
@@ -160,6 +182,17 @@ fn cause_in_one_line(error: &clap::Error) -> String {
 }
 
 fn command_line(words: &[String]) -> String {
-    let quoted: Vec<_> = words.iter().map(|word| shell_word(word)).collect();
+    let quote = |word: &String| match word.split_once('=') {
+        Some((key, _)) if is_secret_key(key) => format!("{}=HIDDEN", shell_word(key)),
+        _ => shell_word(word).into_owned(),
+    };
+    let quoted: Vec<_> = words.iter().map(quote).collect();
     format!("ottla {}", quoted.join(" "))
+}
+
+/// Whether a setting may hold a secret, which the Job's log must not show.
+fn is_secret_key(key: &str) -> bool {
+    ["password", "secret", "jaas", "keystore.key", "access.key"]
+        .iter()
+        .any(|part| key.contains(part))
 }

@@ -17,6 +17,7 @@ use ottla_client::advice::{OTTLA, operands};
 use ottla_client::failure::{Failure, Outcome, failed};
 use ottla_client::{Cluster, TopicPartition, retry_until};
 use ottla_protocol::mirror::{MirrorCondition, MirrorState, SOURCE_KEY, STATE_KEY};
+use ottla_security::Operation;
 use serde::Serialize;
 
 pub use self::forced::{forced, read_partition};
@@ -185,6 +186,7 @@ impl<'a> Promoter<'a> {
         commits: &Commits,
     ) -> Outcome<BTreeMap<TopicPartition, i16>> {
         if self.report.dry_run {
+            self.destination.require_on_group(group, Operation::Read).await?;
             return Ok(BTreeMap::new());
         }
         let conditions = self.conditions(MirrorState::Promoting);
@@ -206,7 +208,10 @@ impl<'a> Promoter<'a> {
             entries.push(Entry::Promotion(topic.id, promotion));
         }
         if self.report.dry_run {
-            return Ok(());
+            return self
+                .destination
+                .require_on_topics(&[crate::store::TOPIC.to_owned()], Operation::Write)
+                .await;
         }
         for entries in entries.chunks(ENTRIES_MAX) {
             let deadline = self.destination.deadline();

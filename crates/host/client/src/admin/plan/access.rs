@@ -6,7 +6,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use ottla_protocol::Uuid;
 use ottla_protocol::private_tags::AclCaller;
 use ottla_security::{
-    Acl, Ask, Authorizer, Operation, Permission, Reason, Resource, ResourceType, Rules, principal,
+    Acl, Ask, Authorizer, Operation, PatternType, Permission, Reason, Resource, ResourceType,
+    Rules, principal,
 };
 
 use super::{Loss, LossKind, look_up};
@@ -93,7 +94,10 @@ impl Comparison<'_> {
         let on_cluster =
             self.before.iter().filter(|it| it.resource_type == ResourceType::Cluster.code());
         let others = on_cluster.filter(|acl| !is_named(&acl.principal));
-        let clients = others.map(|acl| (&acl.principal, acl.host.parse().unwrap_or(ANY_HOST)));
+        // An ACL for one host can lock out a user whose own ACL names all hosts.
+        let clients = others.flat_map(|acl| {
+            std::iter::once(acl).chain(self.changed).map(|it| (&acl.principal, some_host_of(it)))
+        });
         let lockout = |(principal, host): (&String, IpAddr)| {
             let mut operations = [Operation::ClusterAction, Operation::Alter].into_iter();
             let lost = operations.find(|operation| self.takes_away(principal, host, *operation))?;
@@ -102,16 +106,22 @@ impl Comparison<'_> {
             );
             Some(Loss { replaced: Some(format!("access={principal}")), ..Loss::unnamed(message) })
         };
-        BTreeSet::from_iter(clients).into_iter().filter_map(lockout).collect()
+        let mut losses =
+            Vec::from_iter(BTreeSet::from_iter(clients).into_iter().filter_map(lockout));
+        losses.dedup_by(|one, other| one.replaced == other.replaced);
+        losses
     }
 
     /// With `allow.everyone.if.no.acl.found`, the first ACL of a resource closes it, and the last one's removal opens it.
     fn changes_for_everyone(&self) -> Vec<Loss> {
-        let resources =
-            self.changed.iter().map(|acl| (acl.resource_type, acl.resource_name.as_str()));
-        let change = |(kind, name): (i8, &str)| {
+        let resources = self.changed.iter().map(|acl| {
+            let star = if acl.pattern_type == PatternType::Prefixed.code() { "*" } else { "" };
+            // With its star, a prefix is a name that only it and shorter prefixes match.
+            (acl.resource_type, format!("{}{star}", acl.resource_name))
+        });
+        let change = |(kind, name): (i8, String)| {
             let kind = ResourceType::from_code(kind)?;
-            let resource = Resource::new(kind, name);
+            let resource = Resource::new(kind, &name);
             let what = format!("{} {name}", kind.name().to_lowercase());
             let cause = "because allow.everyone.if.no.acl.found is true";
             match (has_acl(&self.before, resource), has_acl(&self.after, resource)) {
@@ -149,6 +159,11 @@ impl Comparison<'_> {
     }
 }
 
+/// An address that an ACL matches.
+fn some_host_of(acl: &Acl) -> IpAddr {
+    acl.host.split('/').next().and_then(|address| address.parse().ok()).unwrap_or(ANY_HOST)
+}
+
 fn has_acl(rules: &Rules, resource: Resource<'_>) -> bool {
     let ask = Ask { principal: EVERYONE, host: ANY_HOST, operation: Operation::Describe, resource };
     Authorizer::default().decide(rules, &ask).reason != Reason::NoRule
@@ -156,8 +171,6 @@ fn has_acl(rules: &Rules, resource: Resource<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use ottla_security::PatternType;
-
     use super::*;
 
     /// Parses ACLs such as `ALLOW me ALTER CLUSTER`, separated by commas.
@@ -177,6 +190,23 @@ mod tests {
             }
         };
         text.split_terminator(',').map(parse).collect()
+    }
+
+    #[test]
+    fn prefixes_and_hosts_hide_no_loss() {
+        let principal = "User:root".to_owned();
+        let root =
+            AclCaller { is_super_user: true, allows_without_acl: true, host: ANY_HOST, principal };
+        let literal = acls("ALLOW bob READ TOPIC").remove(0);
+        let prefix = Acl { pattern_type: PatternType::Prefixed.code(), ..literal.clone() };
+        let opened = find(&[literal, prefix.clone()], Some(&root), &[prefix], false);
+        assert!(opened[0].message.contains("topic t* is open"), "{opened:?}");
+        for (allowed, denied) in [("10.0.0.0/8", "*"), ("*", "10.0.0.1")] {
+            let at = |line, host: &str| [Acl { host: host.to_owned(), ..acls(line).remove(0) }];
+            let (allow, deny) =
+                (at("ALLOW ops ALTER CLUSTER", allowed), at("DENY * ALL CLUSTER", denied));
+            assert_eq!(find(&allow, Some(&root), &deny, true).len(), 1, "{allowed} {denied}");
+        }
     }
 
     #[test]

@@ -160,7 +160,7 @@ impl Cluster {
     }
 
     /// False only if the topic is missing, or all its leaders report an empty log.
-    async fn may_have_records(&self, topic: &str) -> bool {
+    pub async fn may_have_records(&self, topic: &str) -> bool {
         match self.fork().topic_without_waiting(topic).await {
             Ok(metadata) => self.may_any_have_records(&[metadata]).await,
             Err(failure) => !failure.is_not_found(),

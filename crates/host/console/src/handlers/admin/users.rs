@@ -86,7 +86,10 @@ pub(super) async fn set(ctx: Context<'_>) -> Handled<Changed> {
             validate::user(name).map_err(ApiError::bad_request)?;
         } else {
             check_confirmed(body.confirm.as_deref(), name).map_err(|error| {
-                let message = format!("user {name} exists, and {}", error.message);
+                let message = format!(
+                    "user {name} exists; change its password in the list of users, because {}",
+                    error.message
+                );
                 ApiError::new(StatusCode::CONFLICT, message)
             })?;
         }

@@ -231,6 +231,11 @@ fn provisioning_needs_a_consent_that_lapses() {
     assert!(!node.ok(&["topic", "list"]).contains("new"), "a command ran before the check");
     assert_eq!(provision(&[&format!("{lower} --allow-loss")]).code, 2);
     assert_eq!(provision(&["config set broker default log.retention.ms=1d"]).code, 1);
+    assert!(provision(&["topic delete old"]).err.contains("has records"));
+    assert_eq!(provision(&["topic delete gone --if-exists"]).code, 0);
+    assert!(
+        !provision(&["config set broker 1 ssl.key.password=TOPSECRET"]).err.contains("TOPSECRET")
+    );
 
     let accepted = format!("{lower} --replaces retention.ms=-1");
     for _ in 0..2 {

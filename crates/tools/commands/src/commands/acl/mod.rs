@@ -186,9 +186,10 @@ impl AclArgs {
                         .uncovered(&cluster, &[Change::AddAcls(&rule.acls()?)])
                         .await
                 }
-                Command::Remove { rule, .. } => {
+                Command::Remove { rule, execute } => {
                     let acls = match rule.acls()? {
                         Some(acls) => acls,
+                        None if !execute => Vec::new(),
                         None => cluster.describe_acls(&rule.user_filter()).await?,
                     };
                     rule.consents.lapsing.uncovered(&cluster, &[Change::RemoveAcls(&acls)]).await

@@ -10,6 +10,7 @@ mod takeover;
 use std::time::Duration;
 
 use ottla_schema::records::{Client, encode_subject};
+use ottla_schema::subject::split;
 use serde_json::{Map, Value, json};
 
 use self::change::{Change, DryRun};
@@ -217,11 +218,12 @@ fn execute(command: &Command, client: Client, timeout: Duration, out: &mut Out) 
 
 /// Fails if the scope has soft-deleted subjects, whose schemas may still be needed to decode records.
 fn check_no_deleted_subjects(client: &Client, scope: &str) -> Outcome {
-    let found =
-        get(client, &format!("subjects?deletedOnly=true&subjectPrefix={}", encode_subject(scope)))?;
+    let (context, subject) = split(scope);
+    let prefix = encode_subject(&format!(":{context}:"));
+    let found = get(client, &format!("subjects?deletedOnly=true&subjectPrefix={prefix}"))?;
     let names = found.as_array().into_iter().flatten().filter_map(Value::as_str);
-    let is_context = scope.is_empty() || scope.ends_with(':');
-    let deleted = Vec::from_iter(names.filter(|name| is_context || *name == scope));
+    let deleted =
+        Vec::from_iter(names.filter(|name| subject.is_empty() || split(name).1 == subject));
     if deleted.is_empty() {
         return Ok(());
     }

@@ -47,11 +47,28 @@ pub(crate) struct Args {
     consent: Consent,
 }
 
+impl Args {
+    /// A provisioning line would also delete a later topic of the same name.
+    pub(super) async fn unattended_losses(&self, cluster: &mut Cluster) -> Outcome<Vec<String>> {
+        let mut losses = Vec::new();
+        for topic in self.selected(cluster).await? {
+            if cluster.may_have_records(&topic).await {
+                losses.push(format!("topic {topic} has records; delete it by hand"));
+            }
+        }
+        Ok(losses)
+    }
+
+    async fn selected(&self, cluster: &mut Cluster) -> Outcome<Vec<String>> {
+        match &self.matching {
+            Some(pattern) => matching(&Pattern::new(pattern)?, cluster).await,
+            None => Ok(self.topics.clone()),
+        }
+    }
+}
+
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let mut topics = match &args.matching {
-        Some(pattern) => matching(&Pattern::new(pattern)?, cluster).await?,
-        None => args.topics.clone(),
-    };
+    let mut topics = args.selected(cluster).await?;
     // The controller rejects a topic that a request names twice.
     let mut seen = BTreeSet::new();
     topics.retain(|topic| seen.insert(topic.clone()));

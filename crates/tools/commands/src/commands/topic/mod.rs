@@ -94,9 +94,18 @@ enum Configuration {
 impl TopicArgs {
     /// Describes the losses that keep provisioning from running this command.
     pub(crate) fn unattended_losses(&self) -> Outcome<Vec<String>> {
-        let Command::Alter(alter) = &self.command else { return Ok(Vec::new()) };
         let target = self.common.target()?;
-        block_on(async { alter.unattended_losses(&mut Cluster::connect(target).await?).await })?
+        block_on(async {
+            let mut cluster = Cluster::connect(target).await?;
+            match &self.command {
+                Command::Alter(alter) => alter.unattended_losses(&mut cluster).await,
+                Command::Delete(delete) => delete.unattended_losses(&mut cluster).await,
+                Command::TrimPrefix(_) => {
+                    Ok(vec!["it can delete other records in each run; run it by hand".to_owned()])
+                }
+                _ => Ok(Vec::new()),
+            }
+        })?
     }
 }
 
