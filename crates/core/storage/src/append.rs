@@ -27,6 +27,7 @@ use crate::segment::{Indexing, Segment};
 use crate::truncate::Truncation;
 use crate::txn_index;
 use crate::validate::ValidatedBatch;
+use crate::verify::{Aborts, Span};
 
 /// The result of an append, like Kafka's `LogAppendInfo`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -441,6 +442,15 @@ impl Log {
             interval: self.settings.topic.index_interval_bytes,
         };
         self.producers.check_for_gap(entry, self.next_offset);
+        if self.loc.policy.is_some() {
+            let offsets = self.next_offset..entry.next_offset();
+            let (segment, positions) =
+                (self.active_segment_base(), position..position + entry.size);
+            self.trusted.on_append(
+                Span { segment, offsets, positions, aborts: Aborts::Recent },
+                now.monotonic,
+            );
+        }
         self.next_offset = entry.next_offset();
         self.active.since_snapshot.add_batch(entry.size);
         self.active.tail.push(entry.base_offset, entry.last_offset, position);
@@ -531,6 +541,7 @@ impl Log {
             return Ok(());
         }
         let aborted = self.producers.index_entry(txn);
+        self.trusted.on_abort(aborted);
         let pending = std::mem::take(&mut self.active.pending_abort);
         let is_written = matches!(pending, PendingAbortEntry::Written(entry) if *entry == aborted);
         let at = self.segment_at(txn.last_offset);

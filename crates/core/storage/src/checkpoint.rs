@@ -25,6 +25,10 @@ pub const CLEANER: &str = "cleaner-offset-checkpoint";
 /// topic can have this name, so Kafka and earlier releases ignore the entry, and drop it when they write the file.
 pub const OWN_ROLLS: &str = "ottla:own-rolls";
 
+/// The topic of an entry in [`LOG_START`] that holds the checksum of the other entries. Like [`OWN_ROLLS`], it is gone once
+/// Kafka or an earlier release has written the file.
+const CHECKSUM: &str = "ottla:checksum";
+
 /// Offsets by topic and partition.
 pub type Offsets = BTreeMap<(String, PartitionIndex), Offset>;
 
@@ -36,6 +40,8 @@ pub struct Checkpoint {
     /// A warning for the caller to log if the file is corrupt. A corrupt file is treated as
     /// missing, which causes extra recovery, replication or compaction work.
     pub damage: Option<String>,
+    /// Whether the entries contradict their checksum, so that any of them may be wrong.
+    pub has_wrong_checksum: bool,
 }
 
 /// An error in the text of a checkpoint file.
@@ -83,10 +89,16 @@ pub fn read(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Checkpoint, DirsE
         Err(error) => return Err(error),
     };
     Ok(match parsed {
-        Ok(offsets) => Checkpoint { offsets, damage: None },
+        Ok(mut offsets) => {
+            let stored = offsets.remove(&(CHECKSUM.to_owned(), PartitionIndex(0)));
+            let entries =
+                offsets.iter().map(|((topic, index), offset)| (topic.as_str(), *index, *offset));
+            let has_wrong_checksum = stored.is_some_and(|stored| stored != checksum(entries));
+            Checkpoint { offsets, damage: None, has_wrong_checksum }
+        }
         Err(what) => {
             let damage = format!("ignoring the corrupt file {}: {what}", path.display());
-            Checkpoint { offsets: Offsets::new(), damage: Some(damage) }
+            Checkpoint { damage: Some(damage), ..Checkpoint::default() }
         }
     })
 }
@@ -101,7 +113,20 @@ pub fn write<'a>(
     name: &str,
     offsets: impl IntoIterator<Item = (&'a str, PartitionIndex, Offset)>,
 ) -> Result<(), DirsError> {
-    files::replace(disk, &dir.join(name), render(offsets).as_bytes())
+    let mut entries = Vec::from_iter(offsets);
+    // A wrong log start offset would delete records, on the followers too.
+    if name == LOG_START && !entries.is_empty() {
+        entries.push((CHECKSUM, PartitionIndex(0), checksum(entries.iter().copied())));
+    }
+    files::replace(disk, &dir.join(name), render(entries).as_bytes())
+}
+
+/// The order of the entries does not matter. Of two for the same partition, the later one counts, as in [`parse`].
+fn checksum<'a>(entries: impl Iterator<Item = (&'a str, PartitionIndex, Offset)>) -> Offset {
+    let sorted =
+        BTreeMap::from_iter(entries.map(|(topic, index, offset)| ((topic, index), offset)));
+    let text = render(sorted.into_iter().map(|((topic, index), offset)| (topic, index, offset)));
+    Offset(ottla_protocol::crc32c(text.as_bytes()).into())
 }
 
 /// Parses an offset checkpoint. An empty file has no entries.

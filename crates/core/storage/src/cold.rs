@@ -7,14 +7,24 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::disk::{DiskFile, read_only_methods};
+use crate::verify::{Checked, RangeCheck};
 
 /// The minimum number of bytes to load after a page cache miss in a `.log` file. Consumers read
 /// sequentially, so they will soon need the following bytes too.
 const AHEAD_BYTES: u64 = 128 << 10;
 
+/// The work that a read needs first, and that blocks on the disk.
+#[derive(Clone)]
+pub enum ColdRead {
+    /// Loads a range into the page cache.
+    Load(Load),
+    /// Verifies batches.
+    Check(Arc<RangeCheck>),
+}
+
 /// A file range that a read needs and that is not in the page cache.
 #[derive(Clone)]
-pub struct ColdRead {
+pub struct Load {
     file: Arc<dyn DiskFile>,
     position: u64,
     len: u64,
@@ -23,11 +33,29 @@ pub struct ColdRead {
 }
 
 impl ColdRead {
-    /// Loads the range into the page cache, blocking on the disk.
+    /// Does the work. The caller passes the result of a check to [`Log::apply_check`](crate::Log::apply_check).
     ///
     /// # Errors
-    /// An I/O error in the part that the read needs.
-    pub fn fetch(&self) -> io::Result<()> {
+    /// An I/O error in the part that a load needs.
+    pub fn fetch(&self) -> io::Result<Option<Checked>> {
+        match self {
+            Self::Load(load) => load.run().map(|()| None),
+            Self::Check(check) => Ok(Some(check.run())),
+        }
+    }
+
+    /// Extends a load by as many bytes as lie between `start` and its range. A scan that restarts at
+    /// `start` after each load then takes linear time.
+    pub(crate) fn doubled_from(mut self, start: u64) -> Self {
+        if let Self::Load(load) = &mut self {
+            load.len += load.position.saturating_sub(start);
+        }
+        self
+    }
+}
+
+impl Load {
+    fn run(&self) -> io::Result<()> {
         if self.file.fetch(self.position, self.len).is_ok() {
             return Ok(());
         }
@@ -36,17 +64,14 @@ impl ColdRead {
         self.file.read_at(&mut vec![0; len as usize], self.needed.start)?;
         self.file.fetch(self.needed.start, len)
     }
-
-    /// Extends the range by as many bytes as lie between `start` and the range. A scan that restarts at
-    /// `start` after each load then takes linear time.
-    pub(crate) fn doubled_from(self, start: u64) -> Self {
-        Self { len: self.len + self.position.saturating_sub(start), ..self }
-    }
 }
 
 impl fmt::Debug for ColdRead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} bytes at {}", self.len, self.position)
+        match self {
+            Self::Load(load) => write!(f, "{} bytes at {}", load.len, load.position),
+            Self::Check(_) => f.write_str("verified batches"),
+        }
     }
 }
 
@@ -96,7 +121,8 @@ impl DiskFile for CachedFile {
                     Prefetch::Whole => (0, self.file.len()?),
                     Prefetch::Ahead => (position, AHEAD_BYTES.max(buf.len() as u64)),
                 };
-                let cold = ColdRead { file: Arc::clone(&self.file), position, len, needed };
+                let cold =
+                    ColdRead::Load(Load { file: Arc::clone(&self.file), position, len, needed });
                 Err(io::Error::new(io::ErrorKind::WouldBlock, cold))
             }
             read => read,

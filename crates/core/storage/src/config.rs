@@ -30,6 +30,9 @@ pub struct LogSettings {
     /// the coordinator has verified it, which prevents hanging transactions (KIP-890). Defaults to
     /// false, because a standalone log has no coordinator.
     pub verify_transactions: bool,
+    /// Whether the log's first local segment must be its start, because the broker has no tiered storage. False for a
+    /// standalone log.
+    pub keeps_start_locally: bool,
     /// The retention of local segments; `Some` if the log is tiered (KIP-405).
     pub local_retention: Option<LocalRetention>,
 }
@@ -60,6 +63,7 @@ impl LogSettings {
             roll_jitter_ms,
             producer_expiry_ms: i64::from(broker.get(keys::PRODUCER_ID_EXPIRATION_MS)),
             verify_transactions: broker.get(keys::TRANSACTION_PARTITION_VERIFICATION_ENABLE),
+            keeps_start_locally: !broker.has_tiered_storage(),
             ..log
         }
     }
@@ -77,6 +81,7 @@ impl LogSettings {
             producers_max: 50_000,
             producer_expiry_ms: 86_400_000,
             verify_transactions: false,
+            keeps_start_locally: false,
             local_retention: topic.tiering().map(|tiering| LocalRetention {
                 ms: tiering.local_retention_ms,
                 bytes: tiering.local_retention_bytes,

@@ -19,6 +19,8 @@ pub struct EpochCache {
 }
 
 impl EpochCache {
+    pub(crate) const EMPTY: Self = Self { entries: Vec::new() };
+
     /// Parses the text of `leader-epoch-checkpoint`. An empty file has no entries.
     ///
     /// # Errors

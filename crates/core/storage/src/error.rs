@@ -9,6 +9,7 @@ use ottla_protocol::ids::{Offset, ProducerEpoch, ProducerId};
 
 use crate::cold::ColdRead;
 use crate::unreadable::UnreadablePage;
+use crate::verify::Damage;
 
 /// A disk operation of a log failed.
 #[derive(Debug, thiserror::Error)]
@@ -49,12 +50,15 @@ pub enum StorageError {
         /// The underlying I/O error.
         source: io::Error,
     },
-    /// A non-blocking read needs data that is not in the page cache.
+    /// A read needs a job first: one that loads data into the page cache, or verifies it.
     #[error("{0}")]
     Cold(ColdRead),
     /// The disk has failed to read a part of a segment. The log is unchanged, and its other parts may be readable.
     #[error(transparent)]
     Unreadable(UnreadablePage),
+    /// A verified read has come to damage. The log's other parts are readable, and a repair may succeed.
+    #[error(transparent)]
+    Damaged(Box<Damage>),
     /// Any other I/O error. The kernel may have dropped unwritten pages, so the caller takes the
     /// directory offline until a restart recovers it.
     #[error(
@@ -115,6 +119,18 @@ impl StorageError {
             Self::TooManyFiles { action, path, source }
         } else {
             Self::Offline { action, path, source }
+        }
+    }
+
+    /// Returns this error of a read for another reader. The first reader has handled a fatal one.
+    pub(crate) fn repeated(&self) -> Self {
+        match self {
+            Self::Damaged(damage) => Self::Damaged(damage.clone()),
+            Self::Unreadable(page) => Self::Unreadable(page.clone()),
+            other => {
+                let source = io::Error::other(other.to_string());
+                Self::TooManyFiles { action: "verify", path: PathBuf::from("a segment"), source }
+            }
         }
     }
 

@@ -26,7 +26,8 @@ const BACKGROUND_SNAPSHOT_DIVISOR: u32 = 64;
 /// The estimated number of fsyncs to flush one log. A flush syncs the `.log` file, and sometimes
 /// the indexes, producer snapshot, leader epoch checkpoint and directory.
 const SYNCS_PER_LOG: usize = 4;
-const EPOCH_FILE: &str = "leader-epoch-checkpoint";
+/// The name of a log's leader epoch checkpoint.
+pub const EPOCH_FILE: &str = "leader-epoch-checkpoint";
 
 /// The log state that a flush makes durable. Pass it to [`Log::flushed`] after [`FlushWork::run`]
 /// succeeds.

@@ -2,7 +2,8 @@
 //!
 //! - [`Log`]: one partition's log, with appends, reads, truncation, retention and recovery.
 //! - [`Log::clean_backlog`], [`CleanWork`]: compaction.
-//! - [`Log::begin_scrub`]: verification of stored batches.
+//! - [`LogReader::verifying`], [`Log::begin_scrub`]: verification of stored batches.
+//! - [`Log::examine`], [`DamageSite`]: their repair with the batches of another replica.
 //! - [`Log::segment_to_copy`], [`Log::install_remote_state`]: the local side of tiered storage.
 //! - [`dirs`], [`checkpoint`]: log directories and their checkpoint files.
 //! - [`inspect`]: decoding of indexes and producer snapshots, for tools.
@@ -25,6 +26,7 @@ mod location;
 mod log;
 mod marker;
 mod open_files;
+mod patch;
 mod producers;
 mod read;
 mod read_end;
@@ -44,13 +46,14 @@ mod txn_index;
 mod unreadable;
 mod unsynced_files;
 mod validate;
+mod verify;
 
 pub use append::Appended;
 pub use clean::{
     CleanBacklog, CleanError, CleanProgress, CleanRules, CleanStats, CleanWork, Cleaning,
     Installing, Replication,
 };
-pub use cold::ColdRead;
+pub use cold::{ColdRead, Load};
 pub use config::{LocalRetention, OpenLog};
 pub use disk::{DirEntry, Disk, DiskFile, OpenMode, Space, VolumeId};
 pub use epochs::{EpochCache, EpochEntry};
@@ -58,10 +61,11 @@ pub use error::{
     AppendError, CaseConflict, ReadError, StorageError, is_out_of_files, is_temporary,
 };
 pub use first_copy::FirstCopy;
-pub use flush::{FlushWork, Flushed, SharedFlush};
+pub use flush::{EPOCH_FILE, FlushWork, Flushed, SharedFlush};
 pub use location::LogDisk;
 pub use log::Log;
 pub use open_files::OpenFiles;
+pub use patch::{DamageSite, Patch, Plan};
 pub use producers::{ProducerState, TxnEnd, TxnMarker, Unverified, VerificationGuard};
 pub use read::{LogReader, LogSlice, is_exhausted_at};
 pub use recovery::RecoveryReport;
@@ -76,6 +80,7 @@ pub use truncate::DeleteWork;
 pub use txn_index::AbortedTxn;
 pub use unreadable::{UnreadablePage, UnreadablePages};
 pub use validate::{InvalidBatch, ValidatedBatch, framing_error, is_single_batch};
+pub use verify::{Audience, Checked, Damage, DamageKind, RangeCheck, ReadPolicy};
 pub use {
     append::mirror::MirrorBatches,
     config::LogSettings,

@@ -16,6 +16,7 @@ use crate::error::{Context, StorageError};
 use crate::open_files::{LazyFile, OpenFiles};
 use crate::tail_cache::TailCache;
 use crate::unreadable::{UnreadablePage, UnreadablePages, WatchedFile};
+use crate::verify::ReadPolicy;
 
 /// Suffixes of the files of a segment.
 pub(crate) mod ext {
@@ -41,13 +42,14 @@ pub struct LogDisk {
     /// The bounded cache of recently appended bytes.
     tail_cache: Arc<TailCache>,
     unreadable: Option<Arc<UnreadablePages>>,
+    policy: Option<Arc<dyn ReadPolicy>>,
 }
 
 impl LogDisk {
     /// Creates a disk handle. All logs opened on its clones share the same caches and limits.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, open_files: Arc<OpenFiles>) -> Self {
-        Self { disk, open_files, tail_cache: Arc::default(), unreadable: None }
+        Self { disk, open_files, tail_cache: Arc::default(), unreadable: None, policy: None }
     }
 
     /// Lets the logs survive a failed read of their files, which then yields [`StorageError::Unreadable`]. Otherwise such a
@@ -55,6 +57,12 @@ impl LogDisk {
     #[must_use]
     pub fn remembering(self, unreadable: Arc<UnreadablePages>) -> Self {
         Self { unreadable: Some(unreadable), ..self }
+    }
+
+    /// Lets the logs verify their reads; see [`LogReader::verifying`](crate::LogReader::verifying).
+    #[must_use]
+    pub fn verifying(self, policy: Arc<dyn ReadPolicy>) -> Self {
+        Self { policy: Some(policy), ..self }
     }
 }
 
@@ -74,6 +82,7 @@ pub(crate) struct LogLocation {
     pub(crate) open_files: Arc<OpenFiles>,
     pub(crate) tail_cache: Arc<TailCache>,
     unreadable: Option<Arc<UnreadablePages>>,
+    pub(crate) policy: Option<Arc<dyn ReadPolicy>>,
     /// Whether reads may wait for the disk.
     may_block: bool,
     swapping: Arc<Swapping>,
@@ -115,7 +124,7 @@ impl Directory {
 
 impl LogLocation {
     pub(crate) fn new(disk: LogDisk, dir: PathBuf) -> Self {
-        let LogDisk { disk, open_files, tail_cache, unreadable } = disk;
+        let LogDisk { disk, open_files, tail_cache, unreadable, policy } = disk;
         let swapping = Arc::new(Swapping { first: AtomicI64::new(0), last: AtomicI64::new(-1) });
         let directory = Arc::new(Mutex::new(Directory { is_owned: true, epochs: 0 }));
         Self {
@@ -124,6 +133,7 @@ impl LogLocation {
             open_files,
             tail_cache,
             unreadable,
+            policy,
             may_block: true,
             swapping,
             directory,

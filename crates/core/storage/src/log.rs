@@ -24,6 +24,7 @@ use crate::tail::Tail;
 use crate::tiered::Tier;
 use crate::truncate::PendingTruncation;
 use crate::txn_index::AbortedTxn;
+use crate::verify::Trusted;
 
 /// The log of one partition. The caller holds the partition's lock around every call.
 pub struct Log {
@@ -65,6 +66,8 @@ pub struct Log {
     /// it.
     pub(crate) pending_truncation: Option<Box<PendingTruncation>>,
     pub(crate) tier: Tier,
+    /// The box keeps the other fields together.
+    pub(crate) trusted: Box<Trusted>,
 }
 
 /// The append state of the active segment, which a roll or truncation resets.

@@ -18,12 +18,13 @@ pub(crate) use self::empty_batches::EmptyBatches;
 pub use self::empty_batches::is_exhausted_at;
 use crate::disk::DiskFile;
 use crate::error::{ReadError, StorageError};
-use crate::location::LogLocation;
+use crate::location::{LogLocation, ext};
 use crate::log::Log;
 use crate::repair::CorrectedFile;
 use crate::segment::Segment;
 use crate::tail_cache::TailBytes;
 use crate::txn_index::{self, AbortedTxn};
+use crate::verify::{Aborts, Audience, Readable, Span, Want};
 
 /// A byte range of one segment file. The slice holds the file open, so it survives renames and
 /// deletions.
@@ -50,6 +51,7 @@ pub struct LogSlice {
     /// The index of the slice's segment in the log, at the time of the read.
     segment: usize,
     trimmed_bytes: u32,
+    aborts: Aborts,
     tail: Option<Arc<TailBytes>>,
     truncations: Arc<AtomicU32>,
     truncations_seen: u32,
@@ -58,7 +60,7 @@ pub struct LogSlice {
 
 impl LogSlice {
     /// Whether the read's upper bound, such as the high watermark, lies in a later segment than
-    /// this slice. A slice covers only one segment, so waiting for new records cannot make it
+    /// this slice, or beyond its verified batches. A slice covers only one segment, so waiting for new records cannot make it
     /// longer.
     #[must_use]
     pub const fn continues(&self) -> bool {
@@ -132,6 +134,8 @@ struct ReadRequest {
 pub struct LogReader<'l> {
     pub(crate) log: &'l Log,
     pub(crate) loc: &'l LogLocation,
+    /// `None` if the reads are not verified.
+    pub(crate) audience: Option<Audience>,
 }
 
 impl Log {
@@ -144,13 +148,13 @@ impl Log {
     /// Returns a reader that blocks on the disk.
     #[must_use]
     pub const fn reader(&self) -> LogReader<'_> {
-        LogReader { log: self, loc: &self.loc }
+        LogReader { log: self, loc: &self.loc, audience: None }
     }
 
     /// Returns a reader that fails with [`StorageError::Cold`] instead of blocking on the disk.
     #[must_use]
     pub const fn cached_reader(&self) -> LogReader<'_> {
-        LogReader { log: self, loc: &self.cached }
+        LogReader { log: self, loc: &self.cached, audience: None }
     }
 
     /// Calls [`LogReader::read`] with blocking I/O.
@@ -218,7 +222,22 @@ impl LogReader<'_> {
             && let Some(segment) = self.log.segments.get(at)
         {
             let is_active = at + 1 == self.log.segments.len();
-            if let Some(slice) = self.read_segment(segment, is_active, &request)? {
+            let want = Want {
+                from: from.max(segment.base),
+                bytes: request.max_bytes.max(1),
+                upper_bound,
+                is_committed: false,
+            };
+            let readable =
+                if want.from < upper_bound { self.readable(at, want)? } else { Readable::All };
+            let slice = match readable {
+                Readable::All => self.read_segment(segment, is_active, &request, None)?,
+                Readable::Only(span) => {
+                    self.read_segment(segment, is_active, &request, Some(&span))?
+                }
+                Readable::Nothing => None,
+            };
+            if let Some(slice) = slice {
                 return Ok(LogSlice { segment: at, ..slice });
             }
             // Compaction may have removed the segment's last records, so continue in the next
@@ -253,6 +272,7 @@ impl LogReader<'_> {
         segment: &Segment,
         is_active: bool,
         request: &ReadRequest,
+        verified: Option<&Span>,
     ) -> Result<Option<LogSlice>, StorageError> {
         let recent =
             if is_active { self.log.active.tail.find(request.from, segment.size) } else { None };
@@ -266,7 +286,16 @@ impl LogReader<'_> {
                 None => return Ok(None),
             },
         };
-        let end = self.end_position(segment, is_active, request.upper_bound)?;
+        let verified_end = self.verified_end(segment, position, verified)?;
+        let end = match self.end_position(segment, is_active, request.upper_bound) {
+            // The search has come to damage behind the verified batches.
+            Err(StorageError::Corrupt { .. })
+                if verified.is_some_and(|it| it.offsets.end <= request.upper_bound) =>
+            {
+                segment.size
+            }
+            end => end?,
+        };
         if position >= end {
             return Ok(Some(self.slice(segment, position, 0, base)?));
         }
@@ -276,16 +305,20 @@ impl LogReader<'_> {
         } else {
             request.max_bytes
         };
-        let len = self.readable_len(segment, position..first_end, max.min(end - position))?;
+        let wanted = max.min(end - position);
+        let is_cut = verified_end < position + wanted;
+        let len =
+            self.readable_len(segment, position..first_end, wanted.min(verified_end - position))?;
         let mut slice = self.slice(segment, position, len, base)?;
+        slice.aborts = verified.map(|span| span.aborts.clone()).unwrap_or_default();
         slice.recent = recent.is_some();
         slice.first_batch_incomplete = slice.len < first_len;
         slice.may_start_empty =
             first_len as usize == BATCH_HEADER_LEN || (may_be_compacted && base < request.from);
         slice.is_last = is_active && slice.len == end - position;
-        slice.continues = !is_active && end == segment.size;
+        slice.continues = is_cut || (!is_active && end == segment.size);
         let limit = position + slice.len;
-        if request.trims && first_end < limit && limit < end {
+        if request.trims && first_end < limit && limit < end.min(verified_end) {
             let boundary = match recent {
                 Some(_) => self.log.active.tail.batch_start(limit),
                 None => segment.batch_start(&self.log.cached, position..first_end, limit),
@@ -297,6 +330,21 @@ impl LogReader<'_> {
             slice.tail = self.log.active.tail.bytes(&self.loc.tail_cache, segment.size - position);
         }
         Ok(Some(slice))
+    }
+
+    /// Returns the position up to which a read from `position` may go. Fails if a corrupt header has misled the search for it.
+    fn verified_end(
+        &self,
+        segment: &Segment,
+        position: u32,
+        verified: Option<&Span>,
+    ) -> Result<u32, StorageError> {
+        let Some(Span { positions, .. }) = verified else { return Ok(segment.size) };
+        if positions.contains(&position) {
+            return Ok(positions.end);
+        }
+        let what = format!("the batch at position {position} has offsets that belong elsewhere");
+        Err(StorageError::Corrupt { path: self.loc.path(segment.base, ext::LOG), what })
     }
 
     /// Shortens a read of `len` bytes that begins with the batch at `first`, so that it ends before any page that is known
@@ -362,6 +410,7 @@ impl LogReader<'_> {
             may_start_empty: false,
             segment: 0,
             trimmed_bytes: 0,
+            aborts: Aborts::Indexed,
             tail: None,
             truncations: Arc::clone(&self.log.truncations),
             truncations_seen: self.log.truncations.load(Ordering::Acquire),
@@ -406,7 +455,15 @@ impl LogReader<'_> {
         upper_bound: Offset,
     ) -> Result<Vec<AbortedTxn>, StorageError> {
         let first = self.log.segment_at(slice.base_offset);
-        if self.log.segments.iter().skip(first).all(|segment| segment.txn_len == 0) {
+        let from = slice.base_offset;
+        let has_any = match &slice.aborts {
+            Aborts::Indexed => {
+                self.log.segments.iter().skip(first).any(|segment| segment.txn_len > 0)
+            }
+            Aborts::Recent => self.log.trusted.recent_aborts(from).next().is_some(),
+            Aborts::Derived(all) => !all.is_empty(),
+        };
+        if !has_any {
             return Ok(Vec::new());
         }
         let next_segment = self.log.segments.get(first + 1);
@@ -417,7 +474,14 @@ impl LogReader<'_> {
             }
             None => upper_bound,
         };
-        self.aborted_transactions(slice.base_offset, bound)
+        let overlaps = |txn: &&AbortedTxn| txn.last_offset >= from && txn.first_offset < bound;
+        match &slice.aborts {
+            Aborts::Indexed => self.aborted_transactions(from, bound),
+            Aborts::Recent => {
+                Ok(self.log.trusted.recent_aborts(from).filter(overlaps).copied().collect())
+            }
+            Aborts::Derived(all) => Ok(all.iter().filter(overlaps).copied().collect()),
+        }
     }
 
     /// Returns an offset that is greater than all offsets in `slice`. This is the base offset of
@@ -428,7 +492,7 @@ impl LogReader<'_> {
         let end = slice.position + u64::from(slice.len) + u64::from(slice.trimmed_bytes);
         let slot =
             segment.index.partition_point(self.loc, |entry| u64::from(entry.position) < end)?;
-        match segment.index.get(self.loc, slot)? {
+        match segment.index.get(self.loc, slot)?.filter(|entry| u64::from(entry.position) >= end) {
             Some(entry) => segment.base_offset_at(self.loc, entry),
             None => Ok(None),
         }

@@ -7,7 +7,9 @@ mod gaps;
 mod indexes;
 mod invalid_tail;
 mod leftovers;
+mod lost_segments;
 mod txn_indexes;
+mod wrong_epochs;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,6 +21,7 @@ use ottla_protocol::records::BATCH_HEADER_LEN;
 
 use self::gaps::Gaps;
 use self::invalid_tail::InvalidTail;
+pub(crate) use self::invalid_tail::find_valid_batch;
 use crate::config::{LogSettings, OpenLog};
 use crate::disk::{DirEntry, OpenMode};
 use crate::epochs::{EpochCache, EpochEntry};
@@ -29,7 +32,7 @@ use crate::index_file::{Entry as _, OffsetEntry, TimeEntry};
 use crate::location::{LogDisk, LogLocation, ext, parse_name};
 use crate::log::{Active, Log, Unsynced};
 use crate::producers::{Producers, TxnEnd};
-use crate::scan::{Defect, SCAN_CHUNK, SEEK_CHUNK, Scanner, Step};
+use crate::scan::{Defect, Entry, SCAN_CHUNK, SEEK_CHUNK, Scanner, Step};
 use crate::segment::{Indexing, Segment};
 use crate::since_snapshot::SinceSnapshot;
 use crate::tiered::{REMOTE_START_FILE, parse_start_marker};
@@ -51,6 +54,8 @@ pub struct RecoveryReport {
     /// Whether the recovery truncated more than the beginning of one batch, which is all that an interrupted
     /// write leaves.
     pub has_truncated_corrupt_data: bool,
+    /// What is wrong with `leader-epoch-checkpoint`. The log may then not know where it diverges from another.
+    pub wrong_epochs: Option<String>,
 }
 
 /// A truncation by crash recovery.
@@ -105,7 +110,7 @@ impl Log {
         options: OpenLog,
     ) -> Result<(Self, RecoveryReport), StorageError> {
         let (entries, new_dir) = list_or_create(&loc)?;
-        let files = Files::classify(&loc, entries, options.clean)?;
+        let mut files = Files::classify(&loc, entries, options.clean)?;
         let mut log = Self::assemble(loc, settings, &files, options)?;
         // After a crash, the directory entries that the previous process created may still be
         // unsynced.
@@ -119,7 +124,8 @@ impl Log {
         }
         log.tier.start_markers.clone_from(&files.start_markers);
         log.load_first_copy(&files.first_copies)?;
-        log.load_epochs(&files, options)?;
+        log.load_epochs(&files, options, &mut recovery)?;
+        log.examine_orphans(&mut files, options)?;
         let lineage_start = log.epochs.entries().first().map(|entry| entry.start_offset);
         if files.segments.is_empty() {
             log.create_first(&files, options)?;
@@ -131,12 +137,14 @@ impl Log {
         log.restore_txn_indexes(&files, options)?;
         log.check_index_files(&files, &mut recovery)?;
         // The offset from which crash recovery has scanned the log; `None` if the log needed no recovery.
-        let rebuilt_from = if options.clean && log.find_clean_end(options.recovery_point)? {
-            log.unsynced.flushed = log.next_offset;
-            None
-        } else {
-            Some(log.recover(&options, &mut recovery)?)
-        };
+        let mut last_batch = None;
+        let rebuilt_from =
+            if options.clean && log.find_clean_end(options.recovery_point, &mut last_batch)? {
+                log.unsynced.flushed = log.next_offset;
+                None
+            } else {
+                Some(log.recover(&options, &mut recovery)?)
+            };
         log.log_start = options.log_start_offset.max(log.stored_log_start());
         log.tier.synced_start = lineage_start.unwrap_or(log.log_start).min(log.log_start);
         let below_start = log.log_start > log.next_offset;
@@ -145,6 +153,10 @@ impl Log {
             log.truncate_fully_and_start_at(log.log_start, options.now.wall)?;
         }
         log.tier.opened_end = log.next_offset;
+        log.check_last_epoch(
+            last_batch.filter(|_| rebuilt_from.is_none() && !below_start),
+            &mut recovery,
+        )?;
         log.trim_epochs();
         log.extend_lineage()?;
         log.correct_local_epochs(rebuilt_from.unwrap_or(log.next_offset))?;
@@ -207,6 +219,7 @@ impl Log {
             retention_renames: None,
             pending_truncation: None,
             tier: <_>::default(),
+            trusted: Box::default(),
         })
     }
 
@@ -226,13 +239,19 @@ impl Log {
         Ok(())
     }
 
-    fn load_epochs(&mut self, files: &Files, options: OpenLog) -> Result<(), StorageError> {
-        let path = epoch_path(&self.loc);
-        let bytes = if files.has_epochs { self.loc.read(&path)? } else { Vec::new() };
-        let text = String::from_utf8_lossy(&bytes);
-        self.epochs =
-            EpochCache::parse(&text).map_err(|what| StorageError::Corrupt { path, what })?;
-        self.assume_lost_epochs(options, bytes.is_empty())
+    fn load_epochs(
+        &mut self,
+        files: &Files,
+        options: OpenLog,
+        report: &mut RecoveryReport,
+    ) -> Result<(), StorageError> {
+        let bytes =
+            if files.has_epochs { self.loc.read(&epoch_path(&self.loc))? } else { Vec::new() };
+        match EpochCache::parse(&String::from_utf8_lossy(&bytes)) {
+            Ok(epochs) => self.epochs = epochs,
+            Err(why) => self.set_epochs_aside(why, report)?,
+        }
+        self.assume_lost_epochs(options, bytes.is_empty() || report.wrong_epochs.is_some())
     }
 
     fn trim_epochs(&mut self) {
@@ -249,7 +268,11 @@ impl Log {
     /// Finds the log end offset after a clean shutdown. Returns false if the log needs recovery
     /// anyway, because the active segment has an invalid tail, does not match its index, or has
     /// lost flushed records that its indexes may still list.
-    fn find_clean_end(&mut self, recovery_point: Offset) -> Result<bool, StorageError> {
+    fn find_clean_end(
+        &mut self,
+        recovery_point: Offset,
+        last_batch: &mut Option<Entry>,
+    ) -> Result<bool, StorageError> {
         let Some(segment) = self.segments.last_mut() else { return Ok(false) };
         let mut end = segment.base;
         if segment.size > 0 {
@@ -267,11 +290,18 @@ impl Log {
                         let differs = |hint: &OffsetEntry| entry.last_offset != hint.offset;
                         let contradicts_index =
                             position == start && hint.as_ref().is_some_and(differs);
-                        if entry.offset_error(segment.base, end).is_some() || contradicts_index {
+                        let is_first_scanned = position == start && start > 0;
+                        let is_misplaced =
+                            !is_first_scanned && has_raised_base(&entry, end, recovery_point);
+                        if entry.offset_error(segment.base, end).is_some()
+                            || contradicts_index
+                            || is_misplaced
+                        {
                             return Ok(false);
                         }
                         end = entry.next_offset();
                         segment.on_tail_entry(&entry);
+                        *last_batch = Some(entry);
                     }
                     Step::End => break,
                     Step::Invalid(_) => return Ok(false),
@@ -306,6 +336,7 @@ impl Log {
             let verify_crc =
                 self.segments.get(at + 1).is_none_or(|next| next.base > recovery_point);
             let active = at + 1 == self.segments.len();
+            let durable_end = (active && self.is_dense()).then_some(recovery_point);
             let Some(segment) = self.segments.get_mut(at) else { break };
             segment.durable = false;
             let file_size = segment.size;
@@ -314,7 +345,7 @@ impl Log {
                 // rebuilds the rest.
                 segment.txn_len = txn_index::truncate(&self.loc, segment.base, recovery_point)?;
             }
-            let reindexer = Reindexer { loc: &self.loc, interval, verify_crc };
+            let reindexer = Reindexer { loc: &self.loc, interval, verify_crc, durable_end };
             let mut summary = ScanSummary::new(segment.base);
             let start = if at == first {
                 reindexer.trusted_start(segment, indexed_to)?
@@ -587,19 +618,38 @@ struct Reindexer<'a> {
     interval: u32,
     /// Whether to verify each batch's CRC.
     verify_crc: bool,
+    /// The recovery point, if the segment is active and should have no gaps.
+    durable_end: Option<Offset>,
 }
 
 /// The offsets and leader epochs that recovery collects while it reindexes a segment.
 struct ScanSummary {
     next: Offset,
+    /// The base offsets of the first and the last batch.
     first: Option<Offset>,
+    last: Option<Offset>,
     since_index: u32,
     epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
 impl ScanSummary {
     const fn new(base: Offset) -> Self {
-        Self { next: base, first: None, since_index: 0, epochs: Vec::new() }
+        Self { next: base, first: None, last: None, since_index: 0, epochs: Vec::new() }
+    }
+
+    fn add(&mut self, entry: &Entry) {
+        let epoch = entry.leader_epoch;
+        // Epochs never decrease, so a higher one in only the previous batch is corrupt.
+        let is_outlier = |(previous, start): &mut (LeaderEpoch, Offset)| {
+            (LeaderEpoch(0)..*previous).contains(&epoch) && Some(*start) == self.last
+        };
+        let start = self.epochs.pop_if(is_outlier).map_or(entry.base_offset, |(_, start)| start);
+        if self.epochs.last().is_none_or(|&(last, _)| last < epoch) {
+            self.epochs.push((epoch, start));
+        }
+        self.first.get_or_insert(entry.base_offset);
+        self.last = Some(entry.base_offset);
+        self.next = entry.next_offset();
     }
 }
 
@@ -632,6 +682,22 @@ impl Reindexer<'_> {
             if let Some(why) = entry.offset_error(segment.base, summary.next) {
                 return Ok(Some(Defect::Malformed(why)));
             }
+            let is_first_scanned = position == start && start > 0;
+            if !is_first_scanned && entry.base_offset > summary.next {
+                let next = scanner.peek().context("read", &path)?;
+                let overlaps = matches!(next, Step::Entry { entry: next, .. } if (summary.next..=entry.last_offset).contains(&next.base_offset));
+                if overlaps
+                    || self
+                        .durable_end
+                        .is_some_and(|end| has_raised_base(&entry, summary.next, end))
+                {
+                    let why = format!(
+                        "offset {} is out of order, expected {}",
+                        entry.base_offset, summary.next
+                    );
+                    return Ok(Some(Defect::Malformed(why)));
+                }
+            }
             if self.verify_crc
                 && let Err(why) = scanner.verify(position, &entry).context("read", &path)?
             {
@@ -640,11 +706,7 @@ impl Reindexer<'_> {
             let indexing = Indexing { since, interval: self.interval };
             since = segment.on_entry(self.loc, position, &entry, indexing)?;
             summary.since_index = since;
-            summary.first.get_or_insert(entry.base_offset);
-            summary.next = entry.next_offset();
-            if summary.epochs.last().is_none_or(|&(last, _)| last < entry.leader_epoch) {
-                summary.epochs.push((entry.leader_epoch, entry.base_offset));
-            }
+            summary.add(&entry);
         }
     }
 
@@ -741,6 +803,12 @@ impl Reindexer<'_> {
     }
 }
 
+/// Whether a batch starts above `expected`, although it would end exactly at the recovery point if it started there.
+fn has_raised_base(entry: &Entry, expected: Offset, recovery_point: Offset) -> bool {
+    let count = entry.next_offset().0 - entry.base_offset.0;
+    entry.header.is_some() && entry.base_offset > expected && expected.plus(count) == recovery_point
+}
+
 fn suffixed(path: &std::path::Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
@@ -779,6 +847,10 @@ impl FileSizes {
 #[derive(Debug, Default)]
 struct Files {
     segments: BTreeMap<Offset, FileSizes>,
+    /// The index files without a `.log` file.
+    orphans: BTreeMap<Offset, FileSizes>,
+    /// Whether a deletion or compaction had left files behind.
+    had_leftovers: bool,
     snapshots: Vec<Offset>,
     has_epochs: bool,
     has_remote_start: bool,
@@ -797,13 +869,14 @@ impl Files {
         let leftover = |name: &str| {
             [".swap", ".cleaned", ".deleted", ".tmp"].iter().any(|suffix| name.ends_with(suffix))
         };
-        let entries = if entries.iter().any(|entry| leftover(&entry.name)) {
+        let had_leftovers = entries.iter().any(|entry| leftover(&entry.name));
+        let entries = if had_leftovers {
             leftovers::resolve(loc, &entries)?;
             loc.disk.list(&loc.dir).context("list", &loc.dir)?
         } else {
             entries
         };
-        let mut files = Self::default();
+        let mut files = Self { had_leftovers, ..Self::default() };
         let mut indexes = Vec::new();
         for entry in entries.iter().filter(|entry| !entry.is_dir) {
             files.has_epochs |= entry.name == "leader-epoch-checkpoint";
@@ -820,12 +893,14 @@ impl Files {
             }
         }
         for (base, ext, entry) in indexes {
-            match files.segments.get_mut(&base) {
-                Some(found) if ext == ext::INDEX => found.index = Some(entry.len),
-                Some(found) if ext == ext::TIME_INDEX => found.time_index = Some(entry.len),
-                Some(found) => found.txn_index = Some(entry.len),
-                // Delete an orphaned index, whose `.log` file is missing.
-                None => loc.remove(&loc.path(base, ext))?,
+            let found = files
+                .segments
+                .get_mut(&base)
+                .unwrap_or_else(|| files.orphans.entry(base).or_default());
+            match ext {
+                ext::INDEX => found.index = Some(entry.len),
+                ext::TIME_INDEX => found.time_index = Some(entry.len),
+                _ => found.txn_index = Some(entry.len),
             }
         }
         files.drop_stray_snapshots(loc, clean)?;

@@ -170,6 +170,7 @@ impl Log {
             Phase::Copying { .. } => {
                 self.loc.rename(&self.loc.path(repair.base, COPY), &repair.path)?;
                 segment.release_log();
+                self.trusted.on_rewrite();
                 // Sync the rename while the partition lock is held. Otherwise the new file could be
                 // truncated, and a crash could then restore the old, untruncated file. If the sync
                 // fails for lack of file descriptors, the next flush repeats it.

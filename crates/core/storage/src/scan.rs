@@ -12,6 +12,7 @@ use ottla_protocol::records::{
 use crate::disk::DiskFile;
 use crate::marker::parse_marker;
 use crate::producers::{CompletedTxn, LastWrite, Producers};
+use crate::unreadable::UnreadablePage;
 
 /// The read size for finding a batch near an index entry.
 pub(crate) const SEEK_CHUNK: usize = 4096;
@@ -166,6 +167,7 @@ pub(crate) struct Scanner<'f> {
     buffer: Vec<u8>,
     buffer_at: u32,
     is_uncached: bool,
+    is_exact_after_error: bool,
 }
 
 impl<'f> Scanner<'f> {
@@ -179,6 +181,7 @@ impl<'f> Scanner<'f> {
             buffer: Vec::new(),
             buffer_at: 0,
             is_uncached: false,
+            is_exact_after_error: false,
         }
     }
 
@@ -186,6 +189,12 @@ impl<'f> Scanner<'f> {
     /// cache.
     pub(crate) const fn uncached(mut self) -> Self {
         self.is_uncached = true;
+        self
+    }
+
+    /// Makes the scanner repeat a failed read without reading ahead, so that it gets up to an unreadable page.
+    pub(crate) const fn exact_after_error(mut self) -> Self {
+        self.is_exact_after_error = true;
         self
     }
 
@@ -275,20 +284,32 @@ impl<'f> Scanner<'f> {
         Ok(if computed == header.crc { Ok(()) } else { Err(error.to_string()) })
     }
 
+    fn fill(&mut self, position: u32, len: usize) -> io::Result<()> {
+        self.buffer.resize(len, 0);
+        let read = if self.is_uncached {
+            self.file.read_uncached(&mut self.buffer, u64::from(position))
+        } else {
+            self.file.read_at(&mut self.buffer, u64::from(position))
+        };
+        self.buffer.truncate(*read.as_ref().unwrap_or(&0));
+        self.buffer_at = position;
+        read.map(drop)
+    }
+
     fn bytes(&mut self, position: u32, len: usize) -> io::Result<&[u8]> {
         let is_buffered = position
             .checked_sub(self.buffer_at)
             .is_some_and(|skip| skip as usize + len <= self.buffer.len());
         if !is_buffered {
             let want = len.max(self.chunk.min((self.end - position) as usize));
-            self.buffer.resize(want, 0);
-            let read = if self.is_uncached {
-                self.file.read_uncached(&mut self.buffer, u64::from(position))?
-            } else {
-                self.file.read_at(&mut self.buffer, u64::from(position))?
-            };
-            self.buffer.truncate(read);
-            self.buffer_at = position;
+            match self.fill(position, want) {
+                Err(error)
+                    if self.is_exact_after_error && want > len && UnreadablePage::is_in(&error) =>
+                {
+                    self.fill(position, len)?;
+                }
+                filled => filled?,
+            }
         }
         let skip = (position - self.buffer_at) as usize;
         let end = (skip + len).min(self.buffer.len());

@@ -1,4 +1,6 @@
-//! Verifies the framing, offsets and checksums of stored batches, without the partition's lock.
+//! Verifies the stored batches of a segment and its indexes, without the partition's lock.
+
+mod index_audit;
 
 use std::io;
 use std::path::PathBuf;
@@ -9,24 +11,23 @@ use ottla_protocol::crc32c;
 use ottla_protocol::ids::Offset;
 use ottla_protocol::records::{BATCH_HEADER_LEN, correct_empty_batch};
 
+use self::index_audit::IndexAudit;
 use crate::disk::{DiskFile, OpenMode};
+use crate::epochs::EpochCache;
+use crate::error::StorageError;
 use crate::location::ext;
 use crate::log::Log;
-use crate::scan::{Entry, Scanner, Step};
+use crate::scan::Scanner;
+use crate::verify::{Cursor, LogVersion};
 
 /// The number of bytes that segment verification reads from the file at a time.
 const CHUNK: usize = 64 << 10;
-
-/// A batch that declares more than this size is read only if another batch header or the segment's
-/// end follows it. The CRC does not cover the length field, so a corrupt length could otherwise
-/// cause a read of a gigabyte.
-const TRUSTED_BYTES_MAX: u32 = 8 << 20;
 
 /// The outcome of [`Log::begin_scrub`].
 pub enum ScrubStart {
     /// The segment can be verified.
     Ready(SegmentScrub),
-    /// The log has no such segment, or it is empty.
+    /// The log has no such segment, or it is active and empty.
     Gone,
     /// The segment cannot be opened at the moment, for this reason.
     Unavailable(String),
@@ -37,14 +38,12 @@ pub enum ScrubStart {
 pub struct SegmentScrub {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
-    base: Offset,
-    /// The next segment's base offset. For the active segment, this is the log end offset.
-    end: Offset,
+    cursor: Cursor,
+    epochs: EpochCache,
     log_start: Offset,
-    size: u32,
-    position: u32,
-    /// The offset after the last valid batch.
-    expected: Offset,
+    /// `None` once a batch was corrupt, because the others then prove nothing about the indexes.
+    audit: Option<Box<IndexAudit>>,
+    version: LogVersion,
     needs_repair: bool,
     truncations: Arc<AtomicU32>,
     truncations_seen: u32,
@@ -100,8 +99,12 @@ impl Log {
             return ScrubStart::Unavailable("a truncation is incomplete".to_owned());
         }
         let at = self.segment_at(base);
-        let segment = self.segments.get(at).filter(|found| found.base == base && found.size > 0);
-        let Some(segment) = segment else { return ScrubStart::Gone };
+        let (Some(segment), Ok(extent)) = (self.segments.get(at), self.extent(at)) else {
+            return ScrubStart::Gone;
+        };
+        if extent.base != base || (extent.size == 0 && extent.is_active) {
+            return ScrubStart::Gone;
+        }
         let file = match self.loc.open_unwatched(&self.loc.path(base, ext::LOG), OpenMode::Read) {
             Ok(file) => file,
             Err(error) => return ScrubStart::Unavailable(error.to_string()),
@@ -109,16 +112,40 @@ impl Log {
         ScrubStart::Ready(SegmentScrub {
             file,
             path: self.loc.dir.join(crate::location::file_name(base, ext::LOG)),
-            base,
-            end: self.segments.get(at + 1).map_or(self.next_offset, |next| next.base),
+            cursor: Cursor::at_start(extent),
+            epochs: self.epochs_to_verify().clone(),
             log_start: self.log_start,
-            size: segment.size,
-            position: 0,
-            expected: base,
+            audit: Some(Box::new(IndexAudit::new(&self.loc, extent, segment.txn_len))),
+            version: self.version(),
             needs_repair: false,
             truncations: Arc::clone(&self.truncations),
             truncations_seen: self.truncations.load(Ordering::Acquire),
         })
+    }
+
+    /// Acts on a finished scrub that [`SegmentScrub::has_doubts`]: rebuilds the files that the batches contradict, and
+    /// returns their kind. The caller then flushes the log.
+    ///
+    /// # Errors
+    /// [`StorageError::Damaged`] if records may be missing behind the segment; an I/O error.
+    pub fn finish_scrub(
+        &mut self,
+        scrub: &SegmentScrub,
+    ) -> Result<Option<&'static str>, StorageError> {
+        self.begin_change()?;
+        let Ok(at) = self.current_segment(&scrub.version, scrub.base()) else { return Ok(None) };
+        let Some(audit) = &scrub.audit else { return Ok(None) };
+        self.check_segment_end(at, &scrub.cursor)?;
+        let wrong_index = audit.wrong_index();
+        if wrong_index.is_some() {
+            let rebuilt = self.rebuild_indexes_of(at);
+            self.offline_if_fatal(rebuilt)?;
+        }
+        if scrub.cursor.has_wrong_epochs {
+            self.correct_epochs(at)?;
+            return Ok((!self.trusted.ignores_epochs).then_some("leader epochs").or(wrong_index));
+        }
+        Ok(wrong_index)
     }
 
     /// Whether the log has a segment with this base offset.
@@ -132,7 +159,17 @@ impl SegmentScrub {
     /// The segment's base offset.
     #[must_use]
     pub const fn base(&self) -> Offset {
-        self.base
+        self.cursor.extent.base
+    }
+
+    /// Whether all batches are intact, but contradict another file or the next segment; see [`Log::finish_scrub`].
+    #[must_use]
+    pub fn has_doubts(&self) -> bool {
+        let Cursor { extent, position, expected, has_wrong_epochs, .. } = self.cursor;
+        let Some(audit) = self.audit.as_ref().filter(|_| position >= extent.size) else {
+            return false;
+        };
+        expected < extent.end || has_wrong_epochs || audit.wrong_index().is_some()
     }
 
     /// Whether the batches verified so far include an empty batch that clients cannot parse.
@@ -145,7 +182,7 @@ impl SegmentScrub {
     /// truncated.
     #[must_use]
     pub fn is_finished(&self) -> bool {
-        self.position >= self.size || !self.is_intact()
+        self.cursor.position >= self.cursor.extent.size || !self.is_intact()
     }
 
     /// Verifies about `budget` bytes of batches, and stops early at a corrupt batch. Returns the
@@ -153,33 +190,36 @@ impl SegmentScrub {
     /// deleted or replaced meanwhile, so confirm the corruption with [`Self::recheck`].
     pub fn step(&mut self, budget: u64) -> (u64, Option<CorruptBatch>) {
         let file = Arc::clone(&self.file);
-        let start = self.position;
-        let mut scanner = Scanner::new(&*file, start, self.size, CHUNK).uncached();
-        while self.position < self.size && u64::from(self.position - start) < budget {
-            let position = self.position;
-            let first_offset = self.expected;
+        let start = self.cursor.position;
+        let mut scanner = Scanner::new(&*file, start, self.cursor.extent.size, CHUNK).uncached();
+        while self.cursor.position < self.cursor.extent.size
+            && u64::from(self.cursor.position - start) < budget
+        {
+            let position = self.cursor.position;
+            let first_offset = self.cursor.expected;
             let (reason, is_unreadable) = match self.verify_next(&mut scanner) {
                 Ok(Ok(())) => continue,
                 Ok(Err(reason)) => (reason, false),
                 Err(error) => (format!("failed to read it: {error}"), true),
             };
-            let bytes = u64::from(self.position - start);
-            if self.position == position {
+            self.audit = None;
+            let bytes = u64::from(self.cursor.position - start);
+            if self.cursor.position == position {
                 // The corrupt batch has no valid length, so the next batch cannot be found. Skip
                 // the rest of the segment.
-                self.position = self.size;
-                self.expected = self.end;
+                self.cursor.position = self.cursor.extent.size;
+                self.cursor.expected = self.cursor.extent.end;
             }
             let fingerprint = self.fingerprint(position).unwrap_or(0);
             let location =
-                BatchLocation { segment: self.base, position, first_offset, fingerprint };
+                BatchLocation { segment: self.base(), position, first_offset, fingerprint };
             let last_offset = self.last_affected(first_offset);
             let path = self.path.clone();
             let corrupt = CorruptBatch { location, last_offset, path, reason, is_unreadable };
             let is_served = last_offset >= self.log_start;
             return (bytes, (is_served && self.is_intact()).then_some(corrupt));
         }
-        (u64::from(self.position - start), None)
+        (u64::from(self.cursor.position - start), None)
     }
 
     /// Verifies the one batch at `location` again.
@@ -194,7 +234,7 @@ impl SegmentScrub {
 
     /// Returns the batch at `location` if the segment still has that batch, and it is still corrupt.
     fn verify_at(&mut self, location: BatchLocation) -> Option<CorruptBatch> {
-        if location.position >= self.size {
+        if location.position >= self.cursor.extent.size {
             return None;
         }
         let is_replaced =
@@ -202,8 +242,9 @@ impl SegmentScrub {
         if is_replaced {
             return None;
         }
-        self.position = location.position;
-        self.expected = location.first_offset;
+        self.audit = None;
+        self.cursor.position = location.position;
+        self.cursor.expected = location.first_offset;
         let (_, corrupt) = self.step(1);
         corrupt
     }
@@ -213,62 +254,34 @@ impl SegmentScrub {
         self.truncations.load(Ordering::Acquire) == self.truncations_seen
     }
 
-    /// Verifies the batch at the cursor, and moves past it if its length is plausible.
-    /// The inner error describes a corrupt batch.
+    /// Verifies the batch at the cursor. The inner error describes a corrupt batch.
     fn verify_next(&mut self, scanner: &mut Scanner<'_>) -> io::Result<Result<(), String>> {
-        let (position, entry) = match scanner.step()? {
-            Step::Entry { position, entry } => (position, entry),
-            Step::Invalid(defect) => return Ok(Err(defect.to_string())),
-            Step::End => return Ok(Err("the segment ends early".to_owned())),
+        let position = self.cursor.position;
+        let entry = match self.cursor.advance(scanner, &self.epochs, Offset::NONE)? {
+            Ok(entry) => entry,
+            Err(fault) => return Ok(Err(fault.what)),
         };
-        if entry.size > TRUSTED_BYTES_MAX && matches!(scanner.peek()?, Step::Invalid(_)) {
-            return Ok(Err(format!("no batch follows its {} bytes", entry.size)));
-        }
         self.needs_repair |= entry.header.as_ref().and_then(correct_empty_batch).is_some();
-        let checksum = scanner.verify(position, &entry)?;
-        let after = match scanner.peek()? {
-            Step::Entry { entry, .. } => Some(entry.base_offset),
-            Step::End => Some(self.end),
-            Step::Invalid(_) if checksum.is_err() => return Ok(checksum),
-            Step::Invalid(_) => None,
-        };
-        let verdict = checksum.and(self.offset_error(&entry, after).map_or(Ok(()), Err));
-        self.position = position + entry.size;
-        self.expected = match verdict {
-            Ok(()) => entry.next_offset(),
-            // The corrupt batch's offsets are unreliable, so continue from the next batch's base
-            // offset if that is plausible.
-            Err(_) => {
-                let is_plausible = |after: &Offset| (self.expected..=self.end).contains(after);
-                after.filter(is_plausible).unwrap_or(self.expected)
-            }
-        };
-        Ok(verdict)
-    }
-
-    /// Returns an error message if the batch's offsets, which its CRC does not cover, are out of
-    /// order. `after` is the next batch's base offset.
-    fn offset_error(&self, entry: &Entry, after: Option<Offset>) -> Option<String> {
-        // If this batch's offsets overlap the next batch's, either base offset may be corrupt. This
-        // batch is reported only if an offset gap also precedes it.
-        let has_gap = entry.base_offset > self.expected;
-        let bound = if has_gap && let Some(after) = after { after.min(self.end) } else { self.end };
-        let last = entry.last_offset;
-        entry.offset_error(self.base, self.expected).or_else(|| {
-            (last >= bound)
-                .then(|| format!("offset {last} is out of order, expected below {bound}"))
-        })
+        if let Some(audit) = &mut self.audit {
+            audit.observe(scanner, position, &entry)?;
+        }
+        Ok(Ok(()))
     }
 
     /// Returns the last offset that a corrupt batch may contain. This is the next batch's base
     /// offset minus one, or the segment's last offset if the next batch is unknown.
     fn last_affected(&self, first_offset: Offset) -> Offset {
-        let next = if self.expected > first_offset { self.expected } else { self.end };
+        let next = if self.cursor.expected > first_offset {
+            self.cursor.expected
+        } else {
+            self.cursor.extent.end
+        };
         next.plus(-1).max(first_offset)
     }
 
     fn fingerprint(&self, position: u32) -> io::Result<u32> {
-        let mut header = vec![0; BATCH_HEADER_LEN.min((self.size - position) as usize)];
+        let mut header =
+            vec![0; BATCH_HEADER_LEN.min((self.cursor.extent.size - position) as usize)];
         self.file.read_uncached(&mut header, u64::from(position))?;
         Ok(crc32c(&header))
     }

@@ -36,6 +36,12 @@ pub(crate) struct Segment {
     /// The number of bytes at the start of the `.log` file that may still contain empty batches
     /// that clients cannot parse. See [`crate::repair`].
     pub(crate) unrepaired_bytes: u32,
+    /// Whether the segment's files existed before it, so that only they know its largest timestamp.
+    pub(crate) is_loaded: bool,
+    /// Whether an index file without a segment lies between this segment and the next.
+    pub(crate) precedes_orphan: bool,
+    /// Whether a gap between this segment and the next is known to be no loss.
+    pub(crate) is_end_confirmed: bool,
     pub(crate) read_end: ReadEnd,
     pub(crate) empty_batches: EmptyBatches,
     /// Whether an append or a scan has come across an empty batch in this segment.
@@ -68,6 +74,7 @@ impl Segment {
         segment.index = IndexFile::create(loc, base, settings.topic.segment_index_bytes)?;
         segment.time_index = IndexFile::create(loc, base, settings.topic.segment_index_bytes)?;
         (segment.durable, segment.snapshot_durable) = (false, false);
+        segment.is_loaded = false;
         Ok(segment)
     }
 
@@ -83,6 +90,9 @@ impl Segment {
             durable: true,
             snapshot_durable: true,
             unrepaired_bytes: 0,
+            is_loaded: true,
+            precedes_orphan: false,
+            is_end_confirmed: false,
             read_end: ReadEnd::new(),
             empty_batches: EmptyBatches::unseen(size),
             has_shown_empty: AtomicBool::new(false),
@@ -248,7 +258,7 @@ impl Segment {
         let last = if self.size == 0 { Ok(None) } else { self.time_index.last(loc) };
         let last = match last {
             Err(error @ StorageError::Unreadable(_)) => {
-                self.scan_for_largest(loc, none)?.ok_or(error)?
+                self.scan_for_largest(loc, 0, none)?.ok_or(error)?
             }
             last => last?.unwrap_or(none),
         };
@@ -256,15 +266,16 @@ impl Segment {
         Ok(*self.largest.get_or_init(|| tail.unwrap_or(last)))
     }
 
-    /// Computes the last time index entry from the batch headers, beginning with `largest`. Returns `None` at a
+    /// Computes the last time index entry from `largest` and the headers from `position` on. Returns `None` at a
     /// corrupt header, because the batches behind it may be newer, and retention would delete them early.
     fn scan_for_largest(
         &self,
         loc: &LogLocation,
+        position: u32,
         mut largest: TimeEntry,
     ) -> Result<Option<TimeEntry>, StorageError> {
         let (file, path) = (self.file(loc)?, loc.path(self.base, ext::LOG));
-        let mut scanner = Scanner::new(file.as_ref(), 0, self.size, SEEK_CHUNK);
+        let mut scanner = Scanner::new(file.as_ref(), position, self.size, SEEK_CHUNK);
         loop {
             match scanner.step_headers().context("read", &path)? {
                 Step::Entry { entry, .. } if entry.max_timestamp > largest.timestamp => {
@@ -303,6 +314,38 @@ impl Segment {
             return Ok(largest);
         }
         Ok(self.modified(loc)?.unwrap_or(self.created))
+    }
+
+    /// Like [`Self::retention_timestamp`], but compares the time index with the batches, which a deletion must not skip. An
+    /// intact index costs two small reads.
+    pub(crate) fn confirmed_retention_timestamp(
+        &self,
+        loc: &LogLocation,
+    ) -> Result<Timestamp, StorageError> {
+        let (claimed, largest) = (self.retention_timestamp(loc)?, self.largest(loc)?);
+        if !self.is_loaded || self.size == 0 {
+            return Ok(claimed);
+        }
+        let scanned = match self.is_largest(loc, largest) {
+            Ok(true) => return Ok(claimed),
+            Ok(false) | Err(StorageError::Corrupt { .. }) => self.scan_for_largest(loc, 0, largest),
+            Err(error) => Err(error),
+        };
+        match scanned {
+            Ok(Some(found)) => Ok(claimed.max(found.timestamp)),
+            // The batches behind a corrupt one are unknown, but were not written later than the file.
+            Ok(None) => Ok(claimed.max(self.modified(loc)?.unwrap_or(claimed))),
+            Err(StorageError::Unreadable(_)) => Ok(claimed),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether the batch that `largest` names has that timestamp, and none of the last batches has a later one.
+    fn is_largest(&self, loc: &LogLocation, largest: TimeEntry) -> Result<bool, StorageError> {
+        let named = self.find(loc, largest.offset)?.map(|(_, entry)| entry.max_timestamp);
+        let tail = self.index.last(loc)?.map_or(0, |entry| entry.position);
+        Ok(named == Some(largest.timestamp)
+            && self.scan_for_largest(loc, tail, largest)? == Some(largest))
     }
 
     /// Returns the modification time of the `.log` file, if the disk tracks it.

@@ -366,7 +366,10 @@ impl Log {
 
     /// Reads the leader epochs of the local batches from the log start offset up to `end`. `None` if a batch is
     /// corrupt or, in a tiered log, has no leader epoch.
-    fn read_epochs_below(&self, end: Offset) -> Result<Option<EpochCache>, StorageError> {
+    pub(crate) fn read_epochs_below(
+        &self,
+        end: Offset,
+    ) -> Result<Option<EpochCache>, StorageError> {
         let mut epochs = EpochCache::default();
         let segments = self.segments.iter().skip(self.segment_at(self.log_start));
         for segment in segments.filter(|segment| segment.base < end && segment.size > 0) {

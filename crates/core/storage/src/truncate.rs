@@ -306,6 +306,7 @@ impl Log {
         self.tier.highest_remote = None;
         self.tier.synced_start = Offset::default();
         self.truncations.fetch_add(1, Ordering::AcqRel);
+        self.trusted.on_rewrite();
         self.discard_pending_snapshot()?;
         self.active = Active::default();
         self.unsynced.cap(end);
@@ -586,7 +587,9 @@ impl Log {
         if limits.is_local && newest > now.wall {
             newest = segment.modified(&self.loc)?.unwrap_or(segment.created);
         }
-        Ok(now.wall.0.saturating_sub(newest.0) > limits.ms)
+        let is_old = |newest: Timestamp| now.wall.0.saturating_sub(newest.0) > limits.ms;
+        Ok(is_old(newest)
+            && (limits.is_local || is_old(segment.confirmed_retention_timestamp(&self.loc)?)))
     }
 
     /// Returns the files to delete with `segment`. These include the producer snapshots below

@@ -34,6 +34,12 @@ pub struct UnreadablePage {
     pub cause: String,
 }
 
+impl UnreadablePage {
+    pub(crate) fn is_in(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|inner| inner.is::<Self>())
+    }
+}
+
 /// The unreadable pages of a node's logs.
 #[derive(Default)]
 pub struct UnreadablePages {

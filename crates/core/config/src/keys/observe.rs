@@ -188,6 +188,13 @@ broker_settings! {
     )
     .valid(AtLeast(0))
     .cluster_wide();
+    pub OTTLA_LOG_VERIFY_READS: bool = KeyDef::boolean(
+        "ottla.log.verify.reads",
+        Is("true"),
+        "Whether stored batches are verified before they are served. Disable it only to salvage the \
+         records of a corrupt log: clients and followers then get wrong bytes too.",
+    )
+    .cluster_wide();
     pub OTTLA_LOG_OPEN_FILES_MAX: i32 = KeyDef::int(
         "ottla.log.open.files.max",
         Is("-1"),

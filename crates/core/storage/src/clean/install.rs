@@ -240,6 +240,7 @@ impl Log {
         });
         let end = first + swap.sources.len();
         let replaced: Vec<Segment> = self.segments.splice(first..end, compacted).collect();
+        self.trusted.on_rewrite();
         let paths = self.take_replaced_files(&replaced);
         swap.replaced = paths.iter().map(|path| deleted_path(path)).collect();
         let renames = paths.into_iter().map(Change::Retire).chain([Change::Sync]);

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::txn_indexes::Replay;
 use super::{Files, RecoveryReport, Reindexer, ScanSummary};
 use crate::error::StorageError;
 use crate::location::ext;
@@ -47,6 +48,16 @@ impl Log {
         rebuilt
     }
 
+    /// Rebuilds all indexes of segment `at`, whose batches must be intact. This reads their headers under the partition lock.
+    pub(crate) fn rebuild_indexes_of(&mut self, at: usize) -> Result<(), StorageError> {
+        self.finish_renames()?;
+        self.discard_pending_abort()?;
+        self.unsynced.dir_entries.change();
+        self.rebuild_indexes(at)?;
+        let has_file = self.segments.get(at).is_some_and(|segment| segment.txn_len > 0);
+        self.rebuild_txn_index(at, &mut Replay::default(), has_file)
+    }
+
     fn rebuild_indexes(&mut self, at: usize) -> Result<(), StorageError> {
         let is_active = at + 1 == self.segments.len();
         let Some(segment) = self.segments.get_mut(at) else { return Ok(()) };
@@ -56,8 +67,12 @@ impl Log {
         segment.set_largest(None);
         segment.durable = false;
         let size = segment.size;
-        let reindexer =
-            Reindexer { loc: &self.loc, interval: topic.index_interval_bytes, verify_crc: false };
+        let reindexer = Reindexer {
+            loc: &self.loc,
+            interval: topic.index_interval_bytes,
+            verify_crc: false,
+            durable_end: None,
+        };
         let indexed = reindexer.index(segment, 0, size, &mut ScanSummary::new(segment.base));
         // The scan ends at a corrupt batch, which is no reason to shorten the segment here.
         segment.size = size;

@@ -1,6 +1,7 @@
 //! Examines the bytes after a segment's last valid batch, in bounded memory.
 
-use std::io::IoSlice;
+use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -43,26 +44,8 @@ impl InvalidTail {
 
     /// Whether a batch with a correct checksum starts at any byte of the segment's invalid tail.
     pub(super) fn has_valid_batch(&self) -> Result<bool, StorageError> {
-        let mut scanner = Scanner::new(&*self.file, self.start, self.file_size, SEEK_CHUNK);
-        for start in self.chunks() {
-            let chunk = self.read(start, SCAN_CHUNK + BATCH_HEADER_LEN - 1)?;
-            if is_zero(&chunk) {
-                continue;
-            }
-            for (header, position) in chunk.windows(BATCH_HEADER_LEN).zip(start..) {
-                if magic_of(header) == Some(2)
-                    && let Ok(entry) = Entry::parse(header)
-                    && entry.size <= self.file_size - position
-                    // The high byte of a valid batch's attributes is zero. Checking it rejects most
-                    // random data before the expensive checksum.
-                    && entry.header.is_some_and(|header| header.attributes >> 8 == 0)
-                    && scanner.verify(position, &entry).context("read", &self.path)?.is_ok()
-                {
-                    return Ok(true);
-                }
-            }
-        }
-        Ok(false)
+        find_valid_batch(&*self.file, self.start..self.data_end, self.file_size)
+            .context("read", &self.path)
     }
 
     /// Copies the invalid tail into the file `copy`. `path` is that file's path, for error
@@ -86,6 +69,37 @@ impl InvalidTail {
         bytes.truncate(read);
         Ok(bytes)
     }
+}
+
+/// Whether a batch with a correct checksum starts at one of `positions`, and ends within `file_size`.
+pub(crate) fn find_valid_batch(
+    file: &dyn DiskFile,
+    positions: Range<u32>,
+    file_size: u32,
+) -> io::Result<bool> {
+    let mut scanner = Scanner::new(file, positions.start, file_size, SEEK_CHUNK);
+    for start in positions.clone().step_by(SCAN_CHUNK) {
+        let mut chunk =
+            vec![0; (SCAN_CHUNK + BATCH_HEADER_LEN - 1).min((file_size - start) as usize)];
+        let read = file.read_at(&mut chunk, start.into())?;
+        chunk.truncate(read);
+        if is_zero(&chunk) {
+            continue;
+        }
+        for (header, position) in chunk.windows(BATCH_HEADER_LEN).zip(start..positions.end) {
+            if magic_of(header) == Some(2)
+                && let Ok(entry) = Entry::parse(header)
+                && entry.size <= file_size - position
+                // The high byte of a valid batch's attributes is zero. Checking it rejects most
+                // random data before the expensive checksum.
+                && entry.header.is_some_and(|header| header.attributes >> 8 == 0)
+                && scanner.verify(position, &entry)?.is_ok()
+            {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// Whether all bytes are zero. Uses `fold` because it vectorizes, unlike `all`.

@@ -18,6 +18,13 @@ use crate::scan::{SCAN_CHUNK, Scanner, Step};
 use crate::segment::Segment;
 use crate::txn_index::ENTRY_LEN;
 
+/// The producer state after the first segments of a log.
+#[derive(Default)]
+pub(super) struct Replay {
+    producers: Producers,
+    segments: usize,
+}
+
 impl Log {
     /// Rebuilds the transaction indexes that were lost. After a clean shutdown, also rebuilds those
     /// with an invalid size. Skips the segments that crash recovery replays in full.
@@ -26,8 +33,7 @@ impl Log {
         files: &Files,
         options: OpenLog,
     ) -> Result<(), StorageError> {
-        // `producers` is the state after the first `replayed` segments.
-        let (mut producers, mut replayed) = (Producers::default(), 0);
+        let mut replay = Replay::default();
         for (at, (&base, found)) in files.segments.iter().enumerate() {
             let is_lost = match found.txn_index {
                 Some(len) => options.clean && len % u64::from(ENTRY_LEN) != 0,
@@ -38,29 +44,39 @@ impl Log {
             if !is_lost {
                 continue;
             }
-            for (start, segment) in
-                self.segments.iter().enumerate().take(at + 1).skip(replayed).rev()
-            {
-                if let Some(snapshot) = self.read_snapshot(segment.base)? {
-                    (producers, replayed) = (snapshot, start);
-                    break;
-                }
-            }
-            let mut index = Vec::new();
-            for segment in self.segments.get(replayed..=at).unwrap_or_default() {
-                index = self.replay_aborts(segment, &mut producers)?;
-            }
-            replayed = at + 1;
-            if !index.is_empty() || found.txn_index.is_some() {
-                let path = self.loc.path(base, ext::TXN_INDEX);
-                replace(self.loc.disk.as_ref(), &path, &index).context("write", &path)?;
-                self.loc.sync_dir()?;
-            }
-            if let Some(segment) = self.segments.get_mut(at) {
-                segment.txn_len = u32::try_from(index.len()).unwrap_or(u32::MAX);
-            }
+            self.rebuild_txn_index(at, &mut replay, found.txn_index.is_some())?;
         }
         Ok(())
+    }
+
+    /// Replaces the transaction index of segment `at`. It continues `replay`, unless a later producer snapshot exists.
+    pub(super) fn rebuild_txn_index(
+        &mut self,
+        at: usize,
+        replay: &mut Replay,
+        has_file: bool,
+    ) -> Result<(), StorageError> {
+        for (start, segment) in
+            self.segments.iter().enumerate().take(at + 1).skip(replay.segments).rev()
+        {
+            if let Some(producers) = self.read_snapshot(segment.base)? {
+                *replay = Replay { producers, segments: start };
+                break;
+            }
+        }
+        let mut index = Vec::new();
+        for segment in self.segments.get(replay.segments..=at).unwrap_or_default() {
+            index = self.replay_aborts(segment, &mut replay.producers)?;
+        }
+        replay.segments = at + 1;
+        let Some(segment) = self.segments.get_mut(at) else { return Ok(()) };
+        let must_write = !index.is_empty() || has_file;
+        if must_write {
+            let path = self.loc.path(segment.base, ext::TXN_INDEX);
+            replace(self.loc.disk.as_ref(), &path, &index).context("write", &path)?;
+        }
+        segment.txn_len = u32::try_from(index.len()).unwrap_or(u32::MAX);
+        if must_write { self.loc.sync_dir() } else { Ok(()) }
     }
 
     /// Loads the producer snapshot at `offset`; `None` if it is missing or corrupt.

@@ -1,0 +1,105 @@
+//! Corrects a `leader-epoch-checkpoint` that is unparsable, or that the batches contradict. The file has no checksum.
+
+use ottla_protocol::ids::LeaderEpoch;
+
+use super::{RecoveryReport, suffixed};
+use crate::epochs::EpochCache;
+use crate::error::{Context, StorageError};
+use crate::flush::epoch_path;
+use crate::location::ext;
+use crate::log::Log;
+use crate::scan::{Entry, SCAN_CHUNK, Scanner, Step};
+use crate::verify::contradicting_epoch;
+
+impl Log {
+    /// Keeps an unparsable checkpoint under another name.
+    pub(super) fn set_epochs_aside(
+        &mut self,
+        why: String,
+        report: &mut RecoveryReport,
+    ) -> Result<(), StorageError> {
+        let path = epoch_path(&self.loc);
+        self.loc.rename(&path, &suffixed(&path, ".corrupt"))?;
+        self.unsynced.epochs.change();
+        report.wrong_epochs = Some(why);
+        Ok(())
+    }
+
+    /// Compares the checkpoint with `last`, the log's last batch, and rebuilds a wrong or unparsable one from the batches.
+    /// A tiered log has its own rules, because its first epochs have no local batches.
+    pub(super) fn check_last_epoch(
+        &mut self,
+        last: Option<Entry>,
+        report: &mut RecoveryReport,
+    ) -> Result<(), StorageError> {
+        let dispute = last.and_then(|last| Some((last, contradicting_epoch(&self.epochs, &last)?)));
+        if self.is_tiered() || (dispute.is_none() && report.wrong_epochs.is_none()) {
+            return Ok(());
+        }
+        let rebuilt = self.read_epochs_below(self.next_offset)?.unwrap_or_default();
+        if let Some((last, listed)) = dispute {
+            let own = last.leader_epoch;
+            report.wrong_epochs =
+                Some(format!("it lists epoch {listed} for the last batch, which has epoch {own}"));
+            // The batch itself may be wrong, unless an earlier one agrees, or it alone fits between the other epochs.
+            let is_shared =
+                rebuilt.entries().last().is_some_and(|it| it.start_offset < last.base_offset);
+            let is_between = own < listed && rebuilt.entries().len() >= self.epochs.entries().len();
+            if !is_shared && !is_between {
+                return Ok(());
+            }
+        }
+        self.epochs = rebuilt;
+        self.unsynced.epochs.change();
+        Ok(())
+    }
+
+    /// Makes the leader epochs of segment `at` those of its batches.
+    pub(crate) fn correct_epochs(&mut self, at: usize) -> Result<(), StorageError> {
+        self.trusted.on_rewrite();
+        let (extent, observed) = (self.extent(at)?, self.epochs_of_batches(at)?);
+        let bounds = observed.as_ref().and_then(|it| it.entries().first().zip(it.entries().last()));
+        let (Some(observed), Some((first, last)), false) = (&observed, bounds, self.is_tiered())
+        else {
+            self.trusted.ignores_epochs = true;
+            return Ok(());
+        };
+        let known = self.epochs.entries().iter();
+        let earlier = known
+            .clone()
+            .filter(|it| it.start_offset < first.start_offset && it.epoch <= first.epoch);
+        let later = known.filter(|it| {
+            it.epoch > last.epoch && (!extent.is_active || it.start_offset >= extent.end)
+        });
+        let mut epochs = EpochCache::default();
+        for entry in earlier.chain(observed.entries()) {
+            epochs.assign(entry.epoch, entry.start_offset);
+        }
+        for entry in later {
+            epochs.assign(entry.epoch, entry.start_offset.max(extent.end));
+        }
+        epochs.truncate_from_start(self.log_start);
+        self.epochs = epochs;
+        self.unsynced.epochs.change();
+        Ok(())
+    }
+
+    /// Returns the leader epochs of a segment's batches; `None` if a header is corrupt, or they decrease.
+    fn epochs_of_batches(&self, at: usize) -> Result<Option<EpochCache>, StorageError> {
+        let Some(segment) = self.segments.get(at) else { return Ok(None) };
+        let (file, path) = (segment.file(&self.loc)?, self.loc.path(segment.base, ext::LOG));
+        let mut scanner = Scanner::new(&*file, 0, segment.size, SCAN_CHUNK);
+        let mut epochs = EpochCache::default();
+        loop {
+            match scanner.step_headers().context("read", &path)? {
+                Step::Entry { entry, .. }
+                    if entry.leader_epoch >= epochs.latest().unwrap_or(LeaderEpoch::NONE) =>
+                {
+                    epochs.assign(entry.leader_epoch, entry.base_offset);
+                }
+                Step::End => return Ok(Some(epochs)),
+                Step::Entry { .. } | Step::Invalid(_) => return Ok(None),
+            }
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Derives the outcomes of transactions from consecutive verified batches.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use ottla_protocol::ids::{Offset, ProducerId};
+use ottla_protocol::records::BATCH_HEADER_LEN;
+
+use crate::marker::parse_marker;
+use crate::producers::TxnEnd;
+use crate::scan::{Entry, Scanner};
+use crate::txn_index::AbortedTxn;
+
+/// The transactions that have records among the observed batches. `P` is the caller's name for the place of a batch.
+pub(crate) struct Transactions<P> {
+    /// The first observed offset and its place, for each transaction without a marker so far.
+    open: BTreeMap<ProducerId, (Offset, P)>,
+    /// The transactions that have begun below this offset and are still open.
+    open_below: usize,
+    bound: Offset,
+    /// In marker order. A first offset is that of the first observed batch.
+    pub(crate) aborted: Vec<AbortedTxn>,
+}
+
+impl<P: Copy> Transactions<P> {
+    pub(crate) const fn new() -> Self {
+        Self { open: BTreeMap::new(), open_below: 0, bound: Offset(i64::MAX), aborted: Vec::new() }
+    }
+
+    /// Observes the verified batch at `position`. Returns the producer if it is an abort marker.
+    pub(crate) fn observe(
+        &mut self,
+        scanner: &mut Scanner<'_>,
+        position: u32,
+        entry: &Entry,
+        place: P,
+    ) -> io::Result<Option<ProducerId>> {
+        let is_relevant = entry.header.filter(|it| it.is_transactional() && it.has_producer_id());
+        let Some(header) = is_relevant.filter(|_| !entry.is_empty()) else { return Ok(None) };
+        let producer_id = header.producer_id;
+        if !header.is_control() {
+            self.open.entry(producer_id).or_insert_with(|| {
+                self.open_below += usize::from(entry.base_offset < self.bound);
+                (entry.base_offset, place)
+            });
+            return Ok(None);
+        }
+        let payload =
+            scanner.read_entry(position, entry)?.get(BATCH_HEADER_LEN..).unwrap_or_default();
+        let Some(marker) = parse_marker(&header, payload) else { return Ok(None) };
+        let is_abort = marker.end == TxnEnd::Abort;
+        if let Some((first_offset, _)) = self.open.remove(&producer_id) {
+            self.open_below -= usize::from(first_offset < self.bound);
+            let (last_offset, last_stable_offset) = (entry.base_offset, first_offset);
+            let txn = AbortedTxn { producer_id, first_offset, last_offset, last_stable_offset };
+            self.aborted.extend(is_abort.then_some(txn));
+        }
+        Ok(is_abort.then_some(producer_id))
+    }
+
+    /// Makes [`Self::awaits_marker`] ignore the transactions that begin at or above `bound`.
+    pub(crate) fn await_only_below(&mut self, bound: Offset) {
+        if bound < self.bound {
+            self.bound = bound;
+            self.open_below = self.open.values().filter(|(first, _)| *first < bound).count();
+        }
+    }
+
+    pub(crate) const fn awaits_marker(&self) -> bool {
+        self.open_below > 0
+    }
+
+    /// Forgets the awaited transactions at the log end. They count as committed, as they do without a check.
+    pub(crate) fn give_up(&mut self) {
+        self.open.retain(|_, (first, _)| *first >= self.bound);
+        self.open_below = 0;
+    }
+
+    /// The place of the first batch whose outcome is unknown.
+    pub(crate) fn first_open(&self) -> Option<P> {
+        self.open.values().min_by_key(|(first, _)| *first).map(|(_, place)| *place)
+    }
+}
