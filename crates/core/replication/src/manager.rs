@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::partition::{Directory, Endangered, Partition};
+use crate::repair::{RepairStep, Repairs};
 use ottla_metadata::Image;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Monotonic, Now};
@@ -29,6 +30,9 @@ use crate::unreadable_followers::UnreadableFollowers;
 /// The `partition_max_bytes` with which a follower reports that it cannot store records. The follower still
 /// learns the high watermark and the log start offset, so DeleteRecords can free its disk space.
 pub const STALLED_FETCH_BYTES: i32 = 0;
+
+/// The `replica_id` of a Fetch for the stored bytes of committed batches, from any replica. Repairs use it.
+pub const DEBUGGING_REPLICA_ID: i32 = -2;
 
 /// The log manager's operations that replication calls.
 pub trait LocalLogs: Send + Sync {
@@ -54,6 +58,8 @@ pub enum ReplicationJob {
     Truncate(Truncation),
     /// Runs [`LocalLogs::flush`], then [`ReplicaManager::on_flushed`].
     Flush(Arc<Partition>),
+    /// Examines or repairs a damaged replica.
+    Repair(RepairStep),
 }
 
 /// Maintains the ISR of the partitions that this broker leads, and fetches those that it follows.
@@ -73,6 +79,7 @@ pub struct ReplicaManager {
     pub(crate) throttles: Throttles,
     leaderless: Leaderless,
     failures: DirectoryFailures,
+    pub(crate) repairs: Repairs,
 }
 
 impl ReplicaManager {
@@ -102,6 +109,7 @@ impl ReplicaManager {
             throttles,
             leaderless,
             failures: DirectoryFailures::default(),
+            repairs: Repairs::default(),
         }
     }
 
@@ -117,6 +125,7 @@ impl ReplicaManager {
         match job {
             ReplicationJob::Replicate(fetched) => self.replicate(fetched),
             ReplicationJob::Truncate(truncation) => self.run_truncation(truncation),
+            ReplicationJob::Repair(step) => self.run_repair(step),
             ReplicationJob::Flush(partition) => {
                 self.logs.flush(&partition);
                 self.on_flushed(&partition);
@@ -124,12 +133,13 @@ impl ReplicaManager {
         }
     }
 
-    /// Sends the ISR changes and follower fetches that are due, and wakes the requests of failed directories.
+    /// Starts the ISR changes, follower fetches and repairs that are due, and wakes the requests of failed directories.
     /// Returns the next deadline.
     pub fn tick(&self, now: Now) -> Monotonic {
         (self.failures.wake_requests(self.logs.directories(), &self.partitions, now.monotonic))
             .min(self.proposals.tick(self, now))
             .min(self.fetch_from_leaders(now))
+            .min(self.start_repairs(now.monotonic))
     }
 
     /// Starts and stops fetching to match the current leaders of `topics`. Returns whether any has a
@@ -152,6 +162,11 @@ impl ReplicaManager {
     /// Returns the state that decides how long responses to follower fetches are delayed.
     pub fn followers(&self) -> &Followers {
         &self.followers
+    }
+
+    /// Returns the state of the repairs.
+    pub fn repairs(&self) -> &Repairs {
+        &self.repairs
     }
 
     /// Returns the reports of the followers with bad sectors.

@@ -108,6 +108,12 @@ impl Broker {
         self.logs.scrubber.status()
     }
 
+    /// Returns the number of repairs of damaged replicas since startup.
+    #[must_use]
+    pub fn repair_count(&self) -> u64 {
+        self.replicas.repairs().count()
+    }
+
     /// Returns the lookups with which the consumer lag of this broker's groups is measured.
     #[must_use]
     pub fn lag_lookups(&self) -> LagLookups<'_> {

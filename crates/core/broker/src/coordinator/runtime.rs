@@ -322,7 +322,12 @@ impl<M: Coordinator> CoordinatorRuntime<M> {
         let now = coordinators.runtime.now();
         let (records, position) = match (replayed, shard_log::position(partition)) {
             (Ok(records), Some(position)) => (records, position),
-            (Err(LoadError::Partition(PartitionError::TooManyFiles(_))), _) => {
+            (
+                Err(LoadError::Partition(
+                    PartitionError::TooManyFiles(_) | PartitionError::AwaitsRepair(_),
+                )),
+                _,
+            ) => {
                 coordinators.runtime.retry(CoordinatorJob::LoadShard(Arc::clone(partition)));
                 return 0;
             }

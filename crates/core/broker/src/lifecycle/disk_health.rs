@@ -58,7 +58,7 @@ impl DiskHealth {
             Some(_) => DiskCondition::Impaired,
             None => DiskCondition::Working,
         };
-        let unreadable = node.logs.unreadable.review(now);
+        let unreadable = node.logs.review_damage(node.replicas.repairs(), now);
         if self.is_unreadable_ignored {
             for (id, demand) in &unreadable.0 {
                 fail_directory_if_replaceable(node, *id, *demand);

@@ -13,7 +13,7 @@ use std::time::Duration;
 use ottla_config::{BrokerConfig, TopicSettings, keys};
 use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
-use ottla_replication::partition::{Partition, PartitionError};
+use ottla_replication::partition::{Partition, PartitionError, PartitionId};
 use ottla_runtime::{LogSubject, info_if};
 use ottla_storage::{
     CleanBacklog, CleanError, CleanRules, CleanWork, Cleaning, DeleteWork, Installing, Replication,
@@ -146,6 +146,16 @@ impl Cleaner {
         }
         self.checkpoints.set_cleaner_offset(partition, None);
         self.monitor.resolve(self.ctx.runtime.now(), |log, _| log == id(partition));
+    }
+
+    /// Returns the logs in which the cleaner has found a corrupt batch since the last call.
+    pub(super) fn take_corrupt(&self) -> Vec<PartitionId> {
+        self.monitor.take_corrupt()
+    }
+
+    /// Lets the cleaner try a log again whose corrupt batch may be gone.
+    pub(super) fn on_repaired(&self, repaired: PartitionId, now: Now) {
+        self.monitor.resolve(now, |log, _| log == repaired);
     }
 
     /// Runs a partition's retention pass now or, if the log is being compacted, when that ends.

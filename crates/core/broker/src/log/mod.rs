@@ -35,11 +35,13 @@ mod moves;
 mod open;
 mod postponed;
 mod preferred_dirs;
+mod read_policy;
 mod record_times;
 mod recovery;
 mod rejections;
 mod removed_replicas;
 mod repair;
+mod repair_status;
 mod restart_proof;
 mod retention;
 mod scrub;
@@ -62,6 +64,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use self::clock_hold::ClockHold;
 use self::hanging_transactions::HangingTransactions;
+use self::read_policy::NodeReadPolicy;
 pub use self::tasks::DirectoryWork;
 use self::truncated_records::TruncatedRecords;
 pub(crate) use cleaner::CleanerStatus;
@@ -184,6 +187,8 @@ impl LogManager {
         known_topics: KnownTopics,
     ) -> Result<Self, DirsError> {
         let unreadable_pages = deps.unreadable_pages;
+        let read_policy =
+            NodeReadPolicy { runtime: Arc::clone(&deps.runtime), cache: Arc::clone(&deps.cache) };
         let ctx = Arc::new(LogContext {
             runtime: deps.runtime,
             cache: deps.cache,
@@ -191,7 +196,8 @@ impl LogManager {
             health: deps.health,
             recovery: recovery::read_all(&*disk, &dirs, &directories)?,
             log_disk: LogDisk::new(Arc::clone(&disk), open_files)
-                .remembering(Arc::clone(&unreadable_pages)),
+                .remembering(Arc::clone(&unreadable_pages))
+                .verifying(Arc::new(read_policy)),
             states: (0..)
                 .zip(&directories)
                 .map(|(at, dir)| DirectoryState::new(at, dir, &*disk))

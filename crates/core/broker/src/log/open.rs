@@ -243,7 +243,8 @@ impl LogManager {
             read => read?.map(|metadata| metadata.topic_id),
         };
         let is_foreign = match found {
-            Some(id) => id != topic.id,
+            Some(id) if id == topic.id => false,
+            Some(id) => !self.is_corrupt_id(replica, id),
             None => !is_new && self.known_topics.has_predecessor(topic) && self.log_bytes(path) > 0,
         };
         // A log without a topic id may belong to a deleted topic, unless a checkpoint or the metadata log rules that out. If
@@ -256,6 +257,11 @@ impl LogManager {
         let is_redundant =
             state.leader().is_some() && !state.isr.contains(&node) && !state.elr.contains(&node);
         let is_stray = !is_new && is_unknown && is_redundant && self.log_bytes(path) > 0;
+        if is_foreign && self.known_topics.identifies(topic, directory.id, state.directory_of(node))
+        {
+            // The id may be corrupt, and the log that is set aside may have acknowledged records.
+            self.proof.on_missing_records(topic, index, state);
+        }
         let starts_empty = is_foreign || is_stray || (is_new && state.replicas.len() > 1);
         let name = (ByteString::from(&*topic.name), index);
         if starts_empty && recovery.has(&topic.name, index) {
@@ -277,6 +283,24 @@ impl LogManager {
             self.deleter.try_mark_stray(directory, &topic.name, index, reason)?;
         }
         Ok(found == Some(topic.id))
+    }
+
+    /// Whether `stored` is the topic's own id with one wrong character. Two random ids are never that similar.
+    fn is_corrupt_id(&self, replica: &Replica<'_>, stored: Uuid) -> bool {
+        let &Replica { topic, index, state, directory, .. } = replica;
+        let (stored, expected) = (stored.to_string(), topic.id.to_string());
+        let differences =
+            stored.chars().zip(expected.chars()).filter(|(left, right)| left != right).count();
+        let assigned = state.directory_of(self.ctx.cache.node_id());
+        let is_corrupt =
+            differences == 1 && self.known_topics.identifies(topic, directory.id, assigned);
+        if is_corrupt {
+            tracing::warn!(
+                "correcting the topic id of {}-{index} from {stored} to {expected}",
+                topic.name
+            );
+        }
+        is_corrupt
     }
 
     fn open_replica_log(
@@ -330,7 +354,10 @@ impl LogManager {
             || inspection
                 .as_ref()
                 .is_some_and(|it| it.is_damaged(&log, &recovered, may_be_unsynced));
-        if is_damaged || inspection.is_some_and(|it| it.looks_restored()) {
+        if is_damaged
+            || recovered.wrong_epochs.is_some()
+            || inspection.is_some_and(|it| it.looks_restored())
+        {
             self.proof.on_missing_records(topic, index, replica.state);
         }
         // The controller compares the replicas' logs to elect a leader, so it must learn of an emptied one.
@@ -525,6 +552,9 @@ fn report_recovery(topic: &str, index: PartitionIndex, report: &RecoveryReport) 
     if !report.rebuilt_indexes.is_empty() {
         let segments = report.rebuilt_indexes.len();
         tracing::info!(topic, partition = index.0, segments, "rebuilt missing or invalid indexes");
+    }
+    if let Some(why) = &report.wrong_epochs {
+        tracing::warn!(topic, partition = index.0, "the leader epoch checkpoint is wrong: {why}");
     }
     match &report.cut {
         Some(cut) => tracing::warn!(

@@ -1,5 +1,6 @@
 //! Identifies the log directories at startup, and reads their checkpoints and clean shutdown markers.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -10,9 +11,10 @@ use ottla_protocol::ids::{Offset, PartitionIndex};
 use ottla_replication::partition::{Directory, NodeDirs, Purpose};
 use ottla_runtime::Runtime;
 use ottla_storage::dirs::{
-    CleanShutdown, DirState, DirsError, Listing, LogDir, LogDirs, LogKind, list_logs, log_dir_name,
+    CleanShutdown, DirState, DirsError, Listing, LogDir, LogDirs, LogKind, files, list_logs,
+    log_dir_name,
 };
-use ottla_storage::{Disk, checkpoint};
+use ottla_storage::{Disk, EPOCH_FILE, EpochCache, checkpoint};
 
 use super::log_starts_by_id::LogStartsById;
 
@@ -139,7 +141,14 @@ pub(super) fn read_all(
 
 fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryState, DirsError> {
     let read = |name| -> Result<checkpoint::Offsets, DirsError> {
-        let found = checkpoint::read(disk, &directory.path, name)?;
+        let mut found = checkpoint::read(disk, &directory.path, name)?;
+        if found.has_wrong_checksum {
+            tracing::warn!(
+                "{} has a wrong checksum, so the leader epochs decide where the logs start",
+                directory.path.join(name).display()
+            );
+            lower_log_starts(disk, &directory.path, &mut found.offsets);
+        }
         if let Some(damage) = found.damage {
             tracing::warn!("{damage}");
         }
@@ -161,4 +170,27 @@ fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryStat
         high_watermarks: Mutex::new(read(checkpoint::HIGH_WATERMARK)?),
         clean: CleanShutdown::read(disk, &directory.path)?.is_some().into(),
     })
+}
+
+/// Lowers each log start offset of a corrupt checkpoint to what the log's leader epochs confirm.
+fn lower_log_starts(disk: &dyn Disk, directory: &Path, starts: &mut checkpoint::Offsets) {
+    let (mut unconfirmed, mut has_found_cause) = (Vec::new(), false);
+    for ((topic, index), start) in starts {
+        match first_epoch_start(disk, &directory.join(log_dir_name(topic, *index))) {
+            Some(confirmed) => {
+                has_found_cause |= confirmed < *start;
+                *start = confirmed.min(*start);
+            }
+            None => unconfirmed.push(start),
+        }
+    }
+    if !has_found_cause {
+        unconfirmed.into_iter().for_each(|start| *start = Offset::ZERO);
+    }
+}
+
+/// Returns the log start offset at the last write of a log's leader epoch checkpoint.
+fn first_epoch_start(disk: &dyn Disk, log: &Path) -> Option<Offset> {
+    let text = files::read_text(disk, &log.join(EPOCH_FILE)).ok()??;
+    Some(EpochCache::parse(&text).ok()?.entries().first()?.start_offset)
 }

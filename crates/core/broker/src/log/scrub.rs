@@ -9,20 +9,25 @@ use std::sync::Arc;
 use ottla_config::keys;
 use ottla_locks::Mutex;
 use ottla_protocol::ids::{Monotonic, Offset, Timestamp};
-use ottla_replication::partition::{Directory, PartitionId};
-use ottla_storage::{ScrubStart, SegmentScrub};
+use ottla_replication::Unrepaired;
+use ottla_replication::partition::{Directory, Partition, PartitionId};
+use ottla_storage::{ScrubStart, SegmentScrub, StorageError};
 
 use self::findings::Findings;
 use super::context::LogContext;
 use super::repair::report_unrepaired;
 use super::tasks::{DirectoryState, Task};
-use super::{DirectoryWork, id};
+use super::{DirectoryWork, LogJob, id};
 use crate::observability::health::{HEALTH_CHECK_INTERVAL_MS, NodeCause};
 
 /// The bounds of the bytes that one step verifies; within them, a step takes a tenth of the rate limit. Opening
 /// a segment counts as the minimum, so that the limit also paces many small logs.
 const STEP_BYTES_MIN: u64 = 4 << 10;
 const STEP_BYTES_MAX: u64 = 1 << 20;
+
+/// What an operator should know about a damaged replica.
+const ADVICE: &str = "The broker serves no damaged record, and repairs it as soon as another replica has an intact copy. \
+    Check the disk, and keep the directory; see docs/DISASTER-RECOVERY.md#corrupt-log";
 
 /// The scrubber's progress since startup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -51,7 +56,7 @@ struct Summary {
     is_active: bool,
     /// The health issue's message for each partition with a corrupt batch.
     messages: BTreeMap<String, String>,
-    /// Logs to verify because they had corrupt batches in the directory that they were moved from.
+    /// Logs to verify because the cleaner, or the scrub of their former directory, has found corrupt batches.
     arrivals: BTreeSet<PartitionId>,
 }
 
@@ -142,11 +147,17 @@ impl State {
 pub(crate) struct Scrubber {
     ctx: Arc<LogContext>,
     summaries: ScrubSummaries,
+    /// The health issue's message for each partition whose repair has failed. Locked after the summaries.
+    unrepaired: Mutex<BTreeMap<String, String>>,
 }
 
 impl Scrubber {
     pub(super) fn new(ctx: &Arc<LogContext>) -> Self {
-        Self { ctx: Arc::clone(ctx), summaries: ScrubSummaries::new(ctx.directories.len()) }
+        Self {
+            ctx: Arc::clone(ctx),
+            summaries: ScrubSummaries::new(ctx.directories.len()),
+            unrepaired: Mutex::default(),
+        }
     }
 
     pub(crate) fn status(&self) -> ScrubStatus {
@@ -229,9 +240,42 @@ impl Scrubber {
         summary.is_active = is_active;
         if let Some(messages) = messages {
             summary.messages = messages;
-            let messages = all.iter().flat_map(|summary| summary.messages.clone()).collect();
-            self.ctx.health.replace_all(NodeCause::CorruptBatch, messages, self.ctx.runtime.now());
+            self.publish_messages(&all);
         }
+    }
+
+    /// Verifies a log ahead of the pass.
+    pub(super) fn rescan(&self, log: PartitionId) {
+        let (topic_id, index) = log;
+        let directory =
+            self.ctx.partitions.get(topic_id, index.0).map(|partition| partition.directory());
+        if let Some(owner) = directory.and_then(|directory| self.ctx.state_of(&directory)) {
+            self.summaries.update(owner, |summary| summary.arrivals.insert(log));
+        }
+    }
+
+    /// Raises a health issue for each replica whose repair has failed.
+    pub(super) fn set_unrepaired(&self, replicas: &BTreeMap<PartitionId, Unrepaired>) {
+        let messages =
+            BTreeMap::from_iter(replicas.iter().filter_map(|((topic_id, index), replica)| {
+                let name = self.ctx.partitions.get(*topic_id, index.0)?.name.to_string();
+                let message = format!(
+                    "{name} is damaged, and its repair has failed: {}. {ADVICE}",
+                    replica.description
+                );
+                Some((name, message))
+            }));
+        let all = self.summaries.0.lock();
+        if std::mem::replace(&mut *self.unrepaired.lock(), messages.clone()) != messages {
+            self.publish_messages(&all);
+        }
+    }
+
+    fn publish_messages(&self, all: &[Summary]) {
+        let mut messages = self.unrepaired.lock().clone();
+        // The scrub's message says more: it has the affected offsets.
+        messages.extend(all.iter().flat_map(|summary| summary.messages.clone()));
+        self.ctx.health.replace_all(NodeCause::CorruptBatch, messages, self.ctx.runtime.now());
     }
 
     fn scrub_rate(&self) -> u64 {
@@ -283,6 +327,9 @@ impl Scrubber {
                             corrupt.location,
                         );
                     }
+                    if segment.has_doubts() {
+                        self.resolve_doubts(&partition, &segment);
+                    }
                     cursor.segment = Some(segment).filter(|segment| !segment.is_finished());
                     bytes
                 }
@@ -307,6 +354,26 @@ impl Scrubber {
         };
         state.current = Some(cursor);
         charged
+    }
+
+    /// Rebuilds the files that a segment's batches contradict, or reports the records that may be missing behind it.
+    fn resolve_doubts(&self, partition: &Arc<Partition>, segment: &SegmentScrub) {
+        match partition.mend_log(|log| log.finish_scrub(segment)) {
+            Ok(Ok(Some(kind))) => {
+                tracing::warn!(
+                    "rebuilt the {kind} of segment {} of {} from its batches",
+                    segment.base(),
+                    partition.name
+                );
+                if partition.request_flush() {
+                    self.ctx.runtime.submit(LogJob::Flush(Arc::clone(partition)));
+                }
+            }
+            Ok(Err(StorageError::Damaged(damage))) => partition.report_damage(damage.offset),
+            Ok(Err(error)) if error.is_fatal() => drop(partition.storage_failed(&error)),
+            // The next pass tries again.
+            Ok(Ok(None) | Err(_)) | Err(_) => {}
+        }
     }
 
     /// Moves the cursor to the next log, or ends the pass.

@@ -26,6 +26,7 @@ mod truncation;
 
 pub use remote_state::{RemoteBoundary, RemoteLogs};
 pub use response::Fetched;
+pub(crate) use response::records;
 pub use truncation::Truncation;
 
 use std::fmt::Display;

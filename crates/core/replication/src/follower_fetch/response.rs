@@ -304,7 +304,7 @@ fn partitions(response: &FetchResponse) -> impl Iterator<Item = (PartitionKey, &
     })
 }
 
-fn records(data: &PartitionData) -> &[u8] {
+pub(crate) fn records(data: &PartitionData) -> &[u8] {
     data.records.as_ref().and_then(Records::as_bytes).map_or(&[][..], |bytes| bytes)
 }
 

@@ -12,7 +12,7 @@ use ottla_config::BrokerConfig;
 use ottla_locks::Mutex;
 use ottla_metadata::Demand;
 use ottla_protocol::Uuid;
-use ottla_protocol::ids::PartitionIndex;
+use ottla_protocol::ids::{Offset, PartitionIndex};
 use ottla_runtime::Runtime;
 use ottla_storage::dirs::DirsError;
 
@@ -45,6 +45,8 @@ pub struct Directory {
     deferred_flushes: Mutex<BTreeSet<PartitionId>>,
     /// Partitions that have needed an unreadable page, until the broker lifecycle takes them.
     failed_reads: Mutex<BTreeMap<PartitionId, Demand>>,
+    /// The offsets at which partitions are damaged, until the replica manager takes them.
+    damage: Mutex<BTreeMap<(PartitionId, Offset), Demand>>,
     /// Partitions that await a background flush, each listed once.
     unsynced: Mutex<Vec<PartitionId>>,
     /// Followers whose log start offset changed outside a fetch, until their fetchers read it.
@@ -176,6 +178,7 @@ impl Directory {
             had_log_ahead: AtomicBool::new(false),
             deferred_flushes: Mutex::default(),
             failed_reads: Mutex::default(),
+            damage: Mutex::default(),
             unsynced: Mutex::default(),
             unreported_log_starts: Mutex::default(),
             checkpoints: Mutex::default(),
@@ -316,6 +319,20 @@ impl Directory {
     /// Returns the partitions that have needed an unreadable page since the last call.
     pub fn take_failed_reads(&self) -> BTreeMap<PartitionId, Demand> {
         std::mem::take(&mut *self.failed_reads.lock())
+    }
+
+    /// Records damage in a partition, and wakes the replica manager.
+    pub(super) fn on_damage(&self, place: (PartitionId, Offset), demand: Demand) {
+        self.damage
+            .lock()
+            .entry(place)
+            .and_modify(|highest| *highest = demand.max(*highest))
+            .or_insert(demand);
+        self.node.runtime.schedule(self.node.runtime.monotonic());
+    }
+
+    pub(crate) fn take_damage(&self) -> BTreeMap<(PartitionId, Offset), Demand> {
+        std::mem::take(&mut *self.damage.lock())
     }
 
     /// Queues a partition for a background flush.

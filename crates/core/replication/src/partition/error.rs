@@ -48,6 +48,9 @@ pub enum PartitionError {
     /// The data on disk is corrupt.
     #[error("{0}")]
     Damaged(String),
+    /// The data on disk is corrupt, and another replica may have a copy.
+    #[error("{0}")]
+    AwaitsRepair(String),
     /// The disk fails to read a part of the log.
     #[error(transparent)]
     Unreadable(UnreadablePage),
@@ -105,6 +108,7 @@ impl PartitionError {
             | Self::Offline(_)
             | Self::DiskFull(_)
             | Self::Damaged(_)
+            | Self::AwaitsRepair(_)
             | Self::Unreadable(_)
             | Self::TooManyFiles(_) => true,
             Self::FencedLeaderEpoch { .. }
@@ -135,6 +139,7 @@ impl From<&PartitionError> for ErrorCode {
             PartitionError::NotEnoughReplicas { .. } => Self::NotEnoughReplicas,
             PartitionError::Offline(_)
             | PartitionError::DiskFull(_)
+            | PartitionError::AwaitsRepair(_)
             | PartitionError::Unreadable(_)
             | PartitionError::TooManyFiles(_) => Self::KafkaStorageError,
             PartitionError::Damaged(_) => Self::CorruptMessage,

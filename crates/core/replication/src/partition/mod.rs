@@ -7,6 +7,7 @@
 
 mod append;
 mod compaction;
+mod damage;
 mod deferred;
 mod directory;
 mod error;

@@ -7,7 +7,9 @@ use std::sync::atomic::Ordering;
 use ottla_metadata::Demand;
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_runtime::wait::lock_and_wake;
-use ottla_storage::{AbortedTxn, ColdRead, Log, LogReader, LogSlice, ReadError, StorageError};
+use ottla_storage::{
+    AbortedTxn, Audience, ColdRead, Log, LogReader, LogSlice, ReadError, StorageError,
+};
 
 use super::{LockedPartition, Offsets, Partition, PartitionError, State};
 
@@ -20,6 +22,8 @@ pub enum Isolation {
     Committed,
     /// Up to the log end offset, for followers.
     Replica,
+    /// Up to the high watermark, with the batches as they are stored, for the repair of another replica.
+    Stored,
 }
 
 impl Isolation {
@@ -27,9 +31,23 @@ impl Isolation {
     #[must_use]
     pub const fn upper_bound(self, offsets: &Offsets) -> Offset {
         match self {
-            Self::Uncommitted => offsets.high_watermark,
+            Self::Uncommitted | Self::Stored => offsets.high_watermark,
             Self::Committed => offsets.last_stable,
             Self::Replica => offsets.log_end,
+        }
+    }
+
+    /// Whether the reader is another broker, which gets all batches as they are stored.
+    #[must_use]
+    pub const fn is_for_broker(self) -> bool {
+        matches!(self, Self::Replica | Self::Stored)
+    }
+
+    const fn audience(self) -> Audience {
+        match self {
+            Self::Uncommitted | Self::Replica => Audience::Uncommitted,
+            Self::Committed => Audience::Committed,
+            Self::Stored => Audience::Repair,
         }
     }
 }
@@ -78,7 +96,7 @@ pub struct ReadOutcome {
     pub slice: Option<LogSlice>,
     /// The aborted transactions that overlap the slice, for READ_COMMITTED.
     pub aborted: Vec<AbortedTxn>,
-    /// Set if the data is not in the page cache. The caller must load this range and repeat the read.
+    /// Set if the data must first be loaded into the page cache, or verified. The caller must run this, and repeat the read.
     pub cold: Option<ColdRead>,
 }
 
@@ -98,7 +116,7 @@ impl LockedPartition<'_> {
         let state = &*self.state;
         self.partition.check_readable(state, read.leader_epoch, read.leader_only)?;
         let mut offsets = state.offsets();
-        if read.isolation != Isolation::Replica {
+        if !read.isolation.is_for_broker() {
             let start = state.log.consumer_start();
             if start < offsets.log_start {
                 tracing::debug!("consumers see log start offset {start} until a repair ends");
@@ -125,10 +143,11 @@ impl LockedPartition<'_> {
             return Ok(ReadOutcome::nothing(offsets));
         }
         let reader = if read.waits { state.log.reader() } else { state.log.cached_reader() };
-        // A follower must get the stored bytes.
-        let read_log = match read.isolation {
-            Isolation::Replica => LogReader::read_trimmed,
-            Isolation::Uncommitted | Isolation::Committed => LogReader::read_for_consumer,
+        let reader = reader.verifying(read.isolation.audience());
+        let read_log = if read.isolation.is_for_broker() {
+            LogReader::read_trimmed
+        } else {
+            LogReader::read_for_consumer
         };
         let result =
             read_log(&reader, read.offset, read.bytes_max, upper_bound, read.at_least_one_batch)
@@ -148,7 +167,7 @@ impl LockedPartition<'_> {
             Err(ReadError::Storage(StorageError::Cold(cold))) => {
                 Ok(ReadOutcome { cold: Some(cold), ..ReadOutcome::nothing(offsets) })
             }
-            Err(error) => Err(self.partition.read_failed(error)),
+            Err(error) => Err(self.partition.read_failed(state, error)),
         }
     }
 }
@@ -165,7 +184,13 @@ impl Partition {
     /// # Errors
     /// Wrong leader epoch, not leader, offset out of range or only in remote storage, directory offline.
     pub fn read(&self, read: &Read) -> Result<ReadOutcome, PartitionError> {
-        self.locked(|locked| locked.read(read))
+        loop {
+            let outcome = self.locked(|locked| locked.read(read))?;
+            match &outcome.cold {
+                Some(cold) if read.waits => self.run_cold(cold),
+                _ => return Ok(outcome),
+            }
+        }
     }
 
     /// Returns true if no load into the page cache is running; the caller must then run
@@ -175,15 +200,21 @@ impl Partition {
         !self.is_loading_cold.swap(true, Ordering::AcqRel)
     }
 
-    /// Loads a range of the log into the page cache and wakes the readers. Blocks on the disk.
+    /// Loads or verifies a range of the log, and wakes the readers. Blocks on the disk.
     pub fn load_cold(&self, cold: &ColdRead) {
-        let fetched = cold.fetch();
+        self.run_cold(cold);
         self.is_loading_cold.store(false, Ordering::Release);
-        if let Err(error) = fetched {
-            let directory = self.directory.load();
-            self.storage_failed(&StorageError::io("read", &directory.path, error));
-        }
         lock_and_wake(&self.state, State::take_waiters);
+    }
+
+    fn run_cold(&self, cold: &ColdRead) {
+        match cold.fetch() {
+            Ok(None) => {}
+            Ok(Some(checked)) => self.apply_check(checked),
+            Err(error) => {
+                self.storage_failed(&StorageError::io("read", &self.directory.load().path, error));
+            }
+        }
     }
 
     /// Returns the leader's offsets, after validating the client's `leader_epoch`.
@@ -277,23 +308,33 @@ impl Partition {
         offset: Offset,
         bytes_max: u32,
     ) -> Result<(Offset, Offset, Option<LogSlice>), PartitionError> {
-        self.check_online()?;
-        let state = self.state.lock();
-        if let Some(reason) = state.removed {
-            // The files were renamed, so a failure to open one would take a healthy directory offline.
-            return Err(reason.into());
-        }
-        let (start, end) = (state.log.log_start_offset(), state.log.log_end_offset());
-        if offset < state.log.local_log_start_offset() || offset >= end {
-            return Ok((start, end, None));
-        }
-        match state.log.read(offset, bytes_max, end, true) {
-            Ok(slice) => Ok((start, end, Some(slice))),
-            // Only the move fails, so that the other replicas of a failing disk can still be moved.
-            Err(ReadError::Storage(StorageError::Unreadable(page))) => {
-                Err(PartitionError::Unreadable(page))
+        loop {
+            self.check_online()?;
+            let state = self.state.lock();
+            if let Some(reason) = state.removed {
+                // The files were renamed, so a failure to open one would take a healthy directory offline.
+                return Err(reason.into());
             }
-            Err(error) => Err(self.read_failed(error)),
+            let (start, end) = (state.log.log_start_offset(), state.log.log_end_offset());
+            if offset < state.log.local_log_start_offset() || offset >= end || bytes_max == 0 {
+                return Ok((start, end, None));
+            }
+            let cold = match state
+                .log
+                .reader()
+                .verifying(Audience::Uncommitted)
+                .read(offset, bytes_max, end, true)
+            {
+                Ok(slice) => return Ok((start, end, Some(slice))),
+                Err(ReadError::Storage(StorageError::Cold(cold))) => cold,
+                // Only the move fails, so that the other replicas of a failing disk can still be moved.
+                Err(ReadError::Storage(StorageError::Unreadable(page))) => {
+                    return Err(PartitionError::Unreadable(page));
+                }
+                Err(error) => return Err(self.read_failed(&state, error)),
+            };
+            drop(state);
+            self.run_cold(&cold);
         }
     }
 
@@ -314,8 +355,9 @@ impl Partition {
         })
     }
 
-    fn read_failed(&self, error: ReadError) -> PartitionError {
+    fn read_failed(&self, state: &State, error: ReadError) -> PartitionError {
         match error {
+            ReadError::Storage(StorageError::Damaged(damage)) => self.read_damaged(state, &damage),
             ReadError::Storage(error) => self.storage_failed(&error),
             rejected => PartitionError::Read(rejected),
         }

@@ -45,6 +45,8 @@ pub enum TrafficClass {
     DeadLetters,
     /// Reads and writes of `__remote_log_metadata`.
     RemoteMetadata,
+    /// Fetches of the batches that repair a damaged replica.
+    Repair,
 }
 
 impl TrafficClass {

@@ -289,7 +289,7 @@ impl RemoteReader {
             return Err(PartitionError::OffsetOutOfRange { got, start, end }.into());
         }
         let bound = match read.isolation {
-            Isolation::Uncommitted => offsets.high_watermark,
+            Isolation::Uncommitted | Isolation::Stored => offsets.high_watermark,
             Isolation::Committed => offsets.last_stable,
             Isolation::Replica => offsets.log_end,
         };

@@ -295,6 +295,8 @@ metrics! {
             "Corrupt batches that the scrub has found and that the logs still contain.";
         SCRUB_LAST_PASS: Gauge "ottla_log_scrub_last_pass_timestamp_seconds" []
             "End of the last complete scrub, in seconds since the Unix epoch; 0 if none since startup.";
+        LOG_REPAIRS: Counter "ottla_log_repairs_total" []
+            "Damaged parts of logs that were repaired with the help of another replica.";
     }
 
     /// The dirty ratio and the compaction delay are those of the last search for a log to compact. Kafka's

@@ -130,6 +130,7 @@ fn scrub(page: &mut Page, broker: &Broker) {
     page.single(declared::SCRUB_CORRUPT_BATCHES, status.corrupt_batches);
     let ended = status.last_pass.map_or(0, |ended| ended.0 / 1000);
     page.single(declared::SCRUB_LAST_PASS, ended);
+    page.single(declared::LOG_REPAIRS, broker.repair_count());
 }
 
 fn number(offset: i64) -> u64 {

@@ -80,6 +80,7 @@ impl PeerSecurity {
             | TrafficClass::RegistryAppend
             | TrafficClass::RegistrySurvey
             | TrafficClass::DeadLetters
+            | TrafficClass::Repair
             | TrafficClass::RemoteMetadata => {
                 (config.inter_broker_listener(), "sasl.mechanism.inter.broker.protocol")
             }

@@ -118,6 +118,7 @@ impl Role {
             | TrafficClass::RegistryAppend
             | TrafficClass::RegistrySurvey
             | TrafficClass::DeadLetters
+            | TrafficClass::Repair
             | TrafficClass::RemoteMetadata => Self::Other,
         }
     }

@@ -36,6 +36,7 @@ impl fmt::Debug for Job {
                 ReplicationJob::Replicate(fetched) => {
                     write!(f, "replicate from {}", fetched.leader())
                 }
+                ReplicationJob::Repair(step) => write!(f, "repair {}", step.partition().name),
                 ReplicationJob::Truncate(_) => f.write_str("fit a replica"),
                 ReplicationJob::Flush(partition) => write!(f, "flush {}", partition.name),
             },

@@ -75,8 +75,8 @@ impl Job {
                 LogJob::OpenPartitions => JobQueue::Metadata,
                 LogJob::StartCleaners | LogJob::Task(_) => JobQueue::Background,
             },
+            Work::Replication(ReplicationJob::Repair(_)) | Work::Share(_) => JobQueue::Reads,
             Work::Replication(_) | Work::Coordinator(_) => JobQueue::Data,
-            Work::Share(_) => JobQueue::Reads,
             Work::Tiered(_) => JobQueue::Background,
             Work::Node(job) => match job {
                 NodeJob::CheckHealth => JobQueue::Background,
@@ -112,6 +112,9 @@ impl Job {
                     JobSequence::Fetcher(fetched.leader(), fetched.fetcher())
                 }
             }
+            Work::Replication(ReplicationJob::Repair(step)) => {
+                JobSequence::Partition(id(step.partition()))
+            }
             Work::Replication(ReplicationJob::Truncate(truncation)) => {
                 JobSequence::Truncations(truncation.directory_id())
             }
@@ -146,6 +149,7 @@ impl Job {
             Work::Coordinator(CoordinatorJob::Backlog(_, directory))
             | Work::Node(NodeJob::ChangeReplicas(directory)) => Some(Arc::clone(directory)),
             Work::Log(LogJob::Task(task)) => task.directory().cloned(),
+            Work::Replication(ReplicationJob::Repair(step)) => Some(step.partition().directory()),
             Work::Share(work) => Some(work.directory()),
             Work::Tiered(job) => job.directory().cloned(),
             _ => None,

@@ -67,6 +67,8 @@ struct State {
     /// The last finished compaction of each worker.
     finished: BTreeMap<usize, (CleanStats, Duration)>,
     failed: BTreeMap<PartitionId, FailedLog>,
+    /// The logs with a [`Failure::Corrupt`] that the scrub has yet to learn of.
+    corrupt: Vec<PartitionId>,
 }
 
 struct FailedLog {
@@ -134,6 +136,9 @@ impl Monitor {
     pub(super) fn on_failed(&self, partition: &Partition, failure: Failure, now: Now) {
         let (name, directory) = (partition.name.to_string(), partition.directory().path.clone());
         let mut state = self.state.lock();
+        if matches!(failure, Failure::Corrupt(_)) {
+            state.corrupt.push(id(partition));
+        }
         state
             .failed
             .insert(id(partition), FailedLog { name, directory, failure, at: now.monotonic });
@@ -148,6 +153,10 @@ impl Monitor {
         if resolved_count > 0 {
             self.publish(&state, now);
         }
+    }
+
+    pub(super) fn take_corrupt(&self) -> Vec<PartitionId> {
+        std::mem::take(&mut self.state.lock().corrupt)
     }
 
     pub(super) fn is_corrupt(&self, log: PartitionId) -> bool {
@@ -168,7 +177,7 @@ impl Monitor {
             let (error, remedy) = match failure {
                 Failure::Corrupt(error) => (
                     error,
-                    "The cleaner skips it until the broker restarts. Restore the replica; see \
+                    "The cleaner skips it until a repair or a restart; see \
                      docs/DISASTER-RECOVERY.md#corrupt-log",
                 ),
                 Failure::Retriable(error) => (

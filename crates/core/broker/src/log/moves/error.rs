@@ -27,7 +27,9 @@ impl MoveError {
     pub(super) fn is_temporary(&self) -> bool {
         match self {
             Self::Append(AppendError::Storage(error)) | Self::Storage(error) => !error.is_fatal(),
-            Self::Source(error) => matches!(error, PartitionError::TooManyFiles(_)),
+            Self::Source(error) => {
+                matches!(error, PartitionError::TooManyFiles(_) | PartitionError::AwaitsRepair(_))
+            }
             Self::SourceIo(error) | Self::Io(error) => is_temporary(error),
             Self::Dirs(error) => error.is_temporary(),
             Self::Append(_) => false,

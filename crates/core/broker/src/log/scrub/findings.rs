@@ -10,6 +10,7 @@ use ottla_replication::partition::{Directory, Partition, PartitionId};
 use ottla_storage::dirs::files;
 use ottla_storage::{BatchLocation, CorruptBatch, Recheck, ScrubStart, checkpoint};
 
+use super::ADVICE;
 use crate::log::context::LogContext;
 use crate::observability::health::HEALTH_CHECK_INTERVAL_MS;
 
@@ -180,7 +181,7 @@ fn parse_line(line: &str) -> Option<(PartitionId, BatchLocation)> {
     Some(((topic_id.parse().ok()?, PartitionIndex(index.parse().ok()?)), location))
 }
 
-/// Reads a batch again. It counts as gone if its log has left the directory.
+/// Reads a batch again, and asks for its repair. It counts as gone if its log has left the directory.
 fn read_again(
     ctx: &LogContext,
     directory: &Directory,
@@ -189,7 +190,13 @@ fn read_again(
 ) -> Recheck {
     let Some(partition) = ctx.replica_in(directory, log) else { return Recheck::Gone };
     match partition.with_replica(|log, _| log.begin_scrub(location.segment)) {
-        Ok(ScrubStart::Ready(segment)) => segment.recheck(location),
+        Ok(ScrubStart::Ready(segment)) => {
+            let found = segment.recheck(location);
+            if matches!(&found, Recheck::Corrupt(corrupt) if !corrupt.is_unreadable) {
+                partition.report_damage(location.first_offset);
+            }
+            found
+        }
         Ok(ScrubStart::Gone) => Recheck::Gone,
         Ok(ScrubStart::Unavailable(_)) | Err(_) => Recheck::Unknown,
     }
@@ -206,13 +213,11 @@ fn message(partition: &Partition, batches: &Batches) -> Option<String> {
     let mut all = batches.values().flatten();
     let CorruptBatch { location, last_offset, path, reason, .. } = all.next()?;
     let more = if all.next().is_some() { "; later batches are corrupt too" } else { "" };
-    let (name, directory) = (&partition.name, path.parent()?.display());
+    let name = &partition.name;
     let (position, first_offset) = (location.position, location.first_offset);
     Some(format!(
         "{name} has a corrupt batch in {} at position {position}, which affects offsets \
-         {first_offset} to {last_offset}: {reason}{more}. If another replica is in sync and not \
-         corrupt, stop this node, move {directory} out of the log directory, and start the node: it \
-         replicates the partition again. Without such a replica, keep the directory, restore these \
+         {first_offset} to {last_offset}: {reason}{more}. {ADVICE}. Without any intact copy, restore these \
          records from a backup, and move each group past them with `ottla group reset GROUP \
          --topic={}:{} --to offset:{} --execute`",
         path.display(),

@@ -38,6 +38,7 @@ impl HealthIssues {
             | PartitionError::NotLeader
             | PartitionError::Offline(_)
             | PartitionError::Damaged(_)
+            | PartitionError::AwaitsRepair(_)
             | PartitionError::Unreadable(_)
             | PartitionError::Append(_)
             | PartitionError::Read(_)

@@ -20,6 +20,7 @@ use ottla_metadata::TopicImage;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, Monotonic};
 use ottla_protocol::messages::{FetchRequest, FetchResponse};
+use ottla_replication::DEBUGGING_REPLICA_ID;
 use ottla_replication::LocalLogs as _;
 use ottla_replication::partition::{Isolation, Offsets, Read};
 use ottla_runtime::wait::Waiter;
@@ -58,6 +59,11 @@ impl ApiHandler for Fetch {
             if ctx.version() >= 15 { request.replica_state.replica_id } else { request.replica_id };
         match replica_id {
             0.. => follower::handle(ctx, &request, BrokerId(replica_id)),
+            DEBUGGING_REPLICA_ID
+                if ctx.authorize_quietly(Operation::ClusterAction, Resource::Cluster) =>
+            {
+                consumer::handle(ctx, &request, Isolation::Stored)
+            }
             _ => consumer::handle(ctx, &request, isolation),
         }
     }

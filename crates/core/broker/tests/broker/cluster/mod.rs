@@ -5,6 +5,7 @@ mod absent_replicas;
 mod clients;
 mod clocks;
 mod control_plane;
+mod damage;
 mod defaults;
 mod deltas;
 mod disks;

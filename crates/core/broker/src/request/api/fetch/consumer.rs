@@ -68,6 +68,8 @@ impl FetchRules for Consumer {
         topic: Option<&TopicImage>,
     ) -> Result<(), ErrorCode> {
         match topic {
+            // A broker has been authorized for the whole cluster.
+            _ if self.isolation.is_for_broker() => Ok(()),
             Some(topic) => ctx.check_topic(Operation::Read, topic),
             None => ctx.check_records(Operation::Read, name),
         }
@@ -131,7 +133,7 @@ impl FetchRules for Consumer {
     }
 
     fn respond(fetch: &mut DelayedFetch<Self>, ctx: &Context<'_>, pass: ReadPass) -> FetchResponse {
-        if ctx.throttles_fetch(pass.bytes) {
+        if !fetch.rules.isolation.is_for_broker() && ctx.throttles_fetch(pass.bytes) {
             return fetch.throttled(ctx);
         }
         if fetch.is_tailing(ctx, &pass) && fetch.watch_session(ctx) {

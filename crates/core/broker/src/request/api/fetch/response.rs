@@ -166,7 +166,7 @@ fn local_records(
     isolation: Isolation,
     slice: LogSlice,
 ) -> Option<Records> {
-    let is_filtered = isolation != Isolation::Replica
+    let is_filtered = !isolation.is_for_broker()
         && target.found.as_ref().is_ok_and(|it| ctx.filters_records_of(&it.name.topic));
     if is_filtered { readable_dead_letters(ctx, &slice) } else { Some(ctx.attach(slice)) }
 }
@@ -211,7 +211,7 @@ fn with_error(
 }
 
 fn count_bytes(ctx: &Context<'_>, target: &Target, isolation: Isolation, bytes: u64) {
-    if isolation == Isolation::Replica {
+    if isolation.is_for_broker() {
         ctx.metrics.replication_bytes_out.add(bytes);
     } else {
         ctx.metrics.bytes_out.add(bytes);

@@ -56,7 +56,7 @@ pub(super) enum Fetched {
     Remote(Offsets, RemoteOutcome),
     /// The partition was not read, because its lock is held during a pause of its disk.
     Skipped,
-    /// The disk fails to read the next batch. The request waits as if there were no records, because the Java client
+    /// The next batch is unreadable, or awaits a repair. The request waits as if there were no records, because the Java client
     /// would repeat it at once.
     Unreadable,
 }
@@ -129,7 +129,9 @@ impl Fetched {
             Err(PartitionError::MovedToTieredStorage(offsets)) => {
                 Ok(Self::Remote(offsets, RemoteOutcome::Moved))
             }
-            Err(PartitionError::Unreadable(_)) => Ok(Self::Unreadable),
+            Err(PartitionError::Unreadable(_) | PartitionError::AwaitsRepair(_)) => {
+                Ok(Self::Unreadable)
+            }
             result => Ok(Self::Data(result?)),
         }
     }

@@ -1,0 +1,143 @@
+//! Replicas whose disks return wrong bytes.
+
+use ottla_testkit::Rng;
+
+use super::*;
+
+const RECORDS: i64 = 12;
+const BROKERS: [i32; 3] = [2, 3, 4];
+
+/// Returns a cluster in which broker 2 leads `t`, whose four segments are too old to be trusted.
+fn start(replicas: &[i32]) -> Cluster {
+    let mut cluster = Cluster::stopped(4, 1);
+    cluster.start_nodes(1..=4);
+    cluster.create("t", replicas);
+    cluster.configure((2, "t"), &[("internal.segment.bytes", "1024")]);
+    for offset in 0..RECORDS {
+        assert_eq!(cluster.produce(2, "t", &format!("{offset:250}")), Some((0, offset)));
+    }
+    assert_eq!(cluster.segments(2).len(), 4);
+    cluster.run_for(31_000);
+    cluster
+}
+
+impl Cluster {
+    /// The paths and the content of a broker's segments of `t`.
+    fn segments(&self, id: i32) -> Vec<(String, Vec<u8>)> {
+        let disk = &self.disks[id as usize - 1];
+        let is_segment = |path: &String| path.starts_with("/data/t-0/") && path.ends_with(".log");
+        let with_content = |path: String| (path.clone(), disk.get(path).unwrap());
+        disk.tree().into_iter().filter(is_segment).map(with_content).collect()
+    }
+
+    fn stored(&self, id: i32) -> Vec<u8> {
+        self.segments(id).into_iter().flat_map(|(_, bytes)| bytes).collect()
+    }
+
+    fn change_segment(&self, id: i32, segment: usize, change: impl FnOnce(&mut Vec<u8>)) {
+        let (path, mut bytes) = self.segments(id).swap_remove(segment);
+        change(&mut bytes);
+        self.disks[id as usize - 1].put(path, &bytes);
+    }
+
+    /// Reads from a broker as a consumer does. Returns the batches, and the error at which they have ended.
+    fn consume_from(&mut self, id: i32) -> (Vec<u8>, i16) {
+        let (mut offset, mut batches, mut error) = (0, Vec::new(), 0);
+        for _ in 0..12 {
+            let request = m::FetchRequest {
+                min_bytes: 1,
+                max_wait_ms: 500,
+                ..crate::fetch::fetch(&[offset])
+            };
+            let mut response = self.ask(id, 11, &request).unwrap();
+            let data = response.responses.remove(0).partitions.remove(0);
+            let Some(Records::Bytes(bytes)) = data.records else { panic!("no records field") };
+            offset += ottla_protocol::records::entries(&bytes).count() as i64;
+            batches.extend(bytes);
+            error = data.error_code;
+            if offset == RECORDS {
+                break;
+            }
+        }
+        (batches, error)
+    }
+
+    fn repair_count(&self, id: i32) -> u64 {
+        self.node(id).broker.repair_count()
+    }
+}
+
+#[test]
+fn replicas_with_a_wrong_bit_in_different_places_serve_the_original_and_heal() {
+    let mut cluster = start(&BROKERS);
+    let original = cluster.stored(2);
+    for seed in 0..12 {
+        let mut rng = Rng::new(seed);
+        for (at, id) in BROKERS.into_iter().enumerate() {
+            cluster.change_segment(id, (at + seed as usize) % 4, |bytes| {
+                // Half of the bits are in the header fields that no checksum covers.
+                let within = rng.between(0, if seed % 2 == 0 { 20 } else { 300 });
+                let position = rng.between(0, 2) * bytes.len() as u64 / 3 + within;
+                bytes[position as usize] ^= 1 << rng.between(0, 7);
+            });
+        }
+        for id in BROKERS {
+            assert!(cluster.consume_from(id) == (original.clone(), 0), "seed {seed}, broker {id}");
+            assert!(cluster.stored(id) == original, "seed {seed}, broker {id}");
+        }
+        cluster.run_for(31_000);
+    }
+    assert_eq!(BROKERS.map(|id| cluster.repair_count(id)), [12; 3]);
+    assert_eq!((cluster.leader("t"), cluster.isr("t").len()), (2, 3));
+    assert_eq!(cluster.issues(2, "corrupt-batch"), [""; 0]);
+}
+
+#[test]
+fn the_records_of_a_shortened_or_deleted_segment_return() {
+    let mut cluster = start(&BROKERS);
+    let original = cluster.stored(2);
+    cluster.node(3).broker.shut_down();
+    cluster.kill(3);
+    cluster.change_segment(3, 2, |bytes| bytes.truncate(bytes.len() / 3));
+    let (deleted, _) = cluster.segments(3).swap_remove(1);
+    cluster.disks[2].remove_file(Path::new(&deleted)).unwrap();
+    cluster.start_node(3);
+    cluster.until(|cluster| cluster.isr("t").len() == 3, "in sync");
+
+    assert!(cluster.consume_from(3) == (original.clone(), 0));
+    assert!(cluster.stored(3) == original);
+}
+
+#[test]
+fn without_an_intact_copy_consumers_get_the_intact_prefix_and_then_an_error() {
+    for (replicas, error) in
+        [(&[2][..], ErrorCode::CorruptMessage), (&[2, 3], ErrorCode::KafkaStorageError)]
+    {
+        let mut cluster = start(replicas);
+        let prefix = cluster.segments(2).swap_remove(0).1;
+        replicas.iter().for_each(|id| cluster.change_segment(*id, 1, |bytes| bytes[100] ^= 1));
+        let (batches, code) = cluster.consume_from(2);
+        assert!(batches == prefix, "{replicas:?}");
+        assert_eq!(code, error.code());
+        cluster.until(|cluster| cluster.issues(2, "corrupt-batch").len() == 1, "reported");
+
+        cluster.change_segment(*replicas.last().unwrap(), 1, |bytes| bytes[100] ^= 1);
+        cluster.run_for(20_000);
+        assert!(cluster.consume_from(2) == (cluster.stored(2), 0), "{replicas:?}");
+        assert_eq!(cluster.issues(2, "corrupt-batch"), [""; 0]);
+    }
+}
+
+#[test]
+fn a_leader_that_cannot_repair_its_log_yields_to_an_intact_replica() {
+    let mut cluster = start(&[2, 3]);
+    cluster.broken = |link| link.line == TrafficClass::Repair;
+    cluster.change_segment(2, 0, |bytes| bytes[100] ^= 1);
+    cluster.consume_from(2);
+    cluster.until(|cluster| cluster.leader("t") == 3, "led by the intact replica");
+    assert_eq!(cluster.isr("t").len(), 2);
+
+    cluster.broken = |_| false;
+    cluster.run_for(10_000);
+    assert!(cluster.stored(2) == cluster.stored(3));
+}

@@ -1,0 +1,52 @@
+//! Reports the damage that reads find in a replica's log, and applies repairs to it.
+
+use ottla_metadata::Demand;
+use ottla_protocol::ids::Offset;
+use ottla_runtime::wait::lock_and_wake;
+use ottla_storage::{Checked, Damage, Log, StorageError};
+
+use super::{Partition, PartitionError, State};
+
+impl Partition {
+    /// Makes the replica manager look for damage from `offset` on, and repair it.
+    pub fn report_damage(&self, offset: Offset) {
+        self.directory
+            .load()
+            .on_damage(((self.name.topic_id, self.name.index), offset), Demand::Past);
+    }
+
+    /// Reports the damage at which a read has failed, and returns the reader's error.
+    pub(super) fn read_damaged(&self, state: &State, damage: &Damage) -> PartitionError {
+        let id = (self.name.topic_id, self.name.index);
+        self.directory.load().on_damage((id, damage.offset), Demand::Current);
+        if state.replicas.assigned == 1 && damage.kind.is_proven() {
+            return PartitionError::Damaged(damage.to_string());
+        }
+        PartitionError::AwaitsRepair(damage.to_string())
+    }
+
+    /// Trusts the batches that a check has verified. A repair of what lies behind them begins before a reader gets there.
+    pub(super) fn apply_check(&self, checked: Checked) {
+        let mut state = self.state.lock();
+        if state.removed.is_some() {
+            return;
+        }
+        let error = state.log.apply_check(checked);
+        drop(state);
+        match error {
+            Some(StorageError::Damaged(damage)) => self.report_damage(damage.offset),
+            Some(error) if error.is_fatal() => drop(self.storage_failed(&error)),
+            _ => {}
+        }
+    }
+
+    /// Runs a repair under the partition lock, and wakes the readers.
+    ///
+    /// # Errors
+    /// The replica was removed, or the directory is offline.
+    pub fn mend_log<T>(&self, mend: impl FnOnce(&mut Log) -> T) -> Result<T, PartitionError> {
+        let result = self.update_log(|log, _| Ok(mend(log)))?;
+        lock_and_wake(&self.state, State::take_waiters);
+        Ok(result)
+    }
+}
