@@ -5,6 +5,7 @@ use std::fmt;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
 
 use crate::control::ControlRecord;
+use crate::lost_records::LogPosition;
 use crate::message::{
     BeginEpochRequest, EndEpochRequest, OutboundRequest, Rejection, RequestOutcome, VoteRequest,
     VoteResult,
@@ -27,6 +28,8 @@ pub struct Start {
     /// The offset of the log's last VotersRecord, and the voter set that the record replaced. If
     /// the record is truncated, the replaced voter set applies again.
     pub before: Option<(Offset, VoterSource)>,
+    /// Where the log ended before the disk lost synced records. The epoch of `quorum_state` must not be lower.
+    pub lost_position: Option<LogPosition>,
 }
 
 /// Where the voter set comes from.

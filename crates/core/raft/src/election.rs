@@ -12,6 +12,7 @@ use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Now};
 
 use crate::action::{Action, ResignReason};
+use crate::lost_records::LogPosition;
 use crate::message::{
     Address, BeginEpochRequest, EndEpochRequest, OutboundRequest, RaftRequest, RaftResponse,
     Rejection, RequestOutcome, VoteRequest, VoteResult,
@@ -78,7 +79,7 @@ impl Quorum {
 
     /// Starts an election with a pre-vote round. A sole voter skips the pre-vote.
     pub(crate) fn become_prospective(&mut self, now: Now, out: &mut Vec<Action>) {
-        if !self.may_vote() {
+        if !self.may_stand() {
             return;
         }
         if self.is_alone() {
@@ -335,8 +336,8 @@ impl Quorum {
             return VoteResult { refused: rejection, ..self.denied_vote() };
         }
         let refused = self.check_key(request.voter).err();
-        let is_log_up_to_date =
-            (request.last_epoch, request.log_end) >= (self.last_epoch, self.log_end);
+        let position = LogPosition { epoch: request.last_epoch, end: request.log_end };
+        let is_log_up_to_date = position >= self.voting_position();
         // An observer cannot start an election. In an epoch that no voter knows, it would never follow a leader again.
         let keeps_epoch = request.pre_vote && !self.may_vote() && !self.is_leading();
         if request.epoch > self.state.epoch && !keeps_epoch {

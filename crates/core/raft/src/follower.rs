@@ -300,7 +300,7 @@ impl Quorum {
             return;
         };
         let is_redirect = response.error != ErrorCode::None;
-        let awaits_election = self.may_vote() || self.fetch.avoided(now).is_some();
+        let awaits_election = self.may_stand() || self.fetch.avoided(now).is_some();
         if is_redirect && awaits_election && self.fetch.lost == Some(leader) {
             // Ignore a redirect to the leader that this node has just lost, because the responder
             // may not have noticed the failure yet. If that leader is alive, the other voters will
@@ -379,6 +379,7 @@ impl Quorum {
             self.log_end = end;
             self.last_epoch = last_epoch;
             self.snapshot.grow(bytes, now);
+            self.forget_regained_position();
         }
         if self.config.is_controller && self.flushed < self.log_end {
             // The next fetch acknowledges these records, so they must be durable first.
@@ -422,6 +423,7 @@ impl Quorum {
     pub fn snapshot_loaded(&mut self, at: SnapshotKey, voters: Option<VoterSet>, now: Now) {
         self.log_end = at.end;
         self.last_epoch = at.epoch;
+        self.forget_regained_position();
         self.flushed = at.end;
         self.high_watermark = Some(at.end);
         self.last_commit = now.wall;

@@ -41,6 +41,7 @@ mod disk;
 mod election;
 mod follower;
 mod leader;
+mod lost_records;
 mod membership;
 mod message;
 mod node;
@@ -56,6 +57,7 @@ pub use action::{
 };
 pub use control::{ControlRecord, decode_control, encode_control, snapshot_header};
 pub use follower::{FetchAction, FetchFailure, Fetched, OutboundFetch};
+pub use lost_records::LogPosition;
 pub use membership::VoterChange;
 pub use message::{
     Address, BeginEpochRequest, EndEpochRequest, OutboundRequest, RaftRequest, RaftResponse,
@@ -63,5 +65,5 @@ pub use message::{
 };
 pub use node::{Description, Quorum, QuorumConfig, ReplicaDescription, Timing};
 pub use progress::{FetchValidation, LogFacts, OBSERVERS_MAX, SnapshotKey};
-pub use quorum_state::QuorumState;
+pub use quorum_state::{InvalidQuorumState, QuorumState};
 pub use voters::{Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter, VoterSet};

@@ -12,6 +12,7 @@ use crate::disk::ElectionPace;
 use crate::election::Candidate;
 use crate::follower::FetchState;
 use crate::leader::{Leader, Unflushed};
+use crate::lost_records::LogPosition;
 use crate::membership::VoterHistory;
 use crate::message::{Address, OutboundRequest, RaftRequest};
 use crate::progress::Observers;
@@ -79,6 +80,8 @@ pub struct Quorum {
     pub(crate) pace: ElectionPace,
     pub(crate) log_end: Offset,
     pub(crate) last_epoch: LeaderEpoch,
+    /// See [`Quorum::lost_position`]. It is above the log's position.
+    pub(crate) lost_position: Option<LogPosition>,
     /// The offset below which the local log is durable.
     pub(crate) flushed: Offset,
     /// The offset below which records are known to be committed. It is `None` after startup, until
@@ -167,6 +170,7 @@ impl Quorum {
             let epoch = state.epoch.max(start.last_epoch);
             state = QuorumState { epoch, leader: None, voted: None };
         }
+        let position = LogPosition { epoch: start.last_epoch, end: start.log_end };
         Ok(Self {
             random: config.seed,
             listener: String::new(),
@@ -180,6 +184,7 @@ impl Quorum {
             pace: ElectionPace::default(),
             log_end: start.log_end,
             last_epoch: start.last_epoch,
+            lost_position: start.lost_position.filter(|lost| *lost > position),
             flushed: start.log_end,
             high_watermark: None,
             unflushed: Unflushed::default(),
@@ -279,7 +284,7 @@ impl Quorum {
     #[must_use]
     pub fn next_deadline(&self) -> Monotonic {
         let election = match &self.role {
-            Role::Follower | Role::Candidate(_) if self.may_vote() => self.election_deadline,
+            Role::Follower | Role::Candidate(_) if self.may_stand() => self.election_deadline,
             Role::Leader(leader) if !self.is_alone() => leader.next_quorum_check,
             _ => Monotonic::NEVER,
         };
@@ -379,10 +384,11 @@ impl Quorum {
         self.config.is_controller && self.voters.any(self.config.replica)
     }
 
-    /// Whether this node is the only voter, and can therefore elect itself and commit on its own.
+    /// Whether this node is the only voter, and can therefore elect itself and commit on its own. A node that has
+    /// lost records is not: they may have added voters.
     #[must_use]
     pub fn is_alone(&self) -> bool {
-        self.config.is_controller && self.voters().voters().is_only(self.config.replica)
+        self.may_stand() && self.voters().voters().is_only(self.config.replica)
     }
 
     /// Returns the log end offset: the offset after the last record.

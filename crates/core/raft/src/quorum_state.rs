@@ -27,7 +27,7 @@ pub struct QuorumState {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidQuorumState {
     /// The file is not valid JSON, or lacks a required field.
-    #[error("failed to parse quorum-state: {0}; delete the file, and the node starts without it")]
+    #[error("failed to parse quorum-state: {0}")]
     Json(String),
     /// The file has an unsupported `data_version`, probably from a later release.
     #[error(

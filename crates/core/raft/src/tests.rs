@@ -50,7 +50,7 @@ fn config() -> QuorumConfig {
 fn start(voters: VoterSource, epoch: i32, log_end: i64) -> Start {
     let quorum_state = QuorumState { epoch: LeaderEpoch(epoch), ..QuorumState::default() };
     let (log_end, last_epoch) = (Offset(log_end), LeaderEpoch(epoch));
-    Start { quorum_state, log_end, last_epoch, voters, before: None }
+    Start { quorum_state, log_end, last_epoch, voters, before: None, lost_position: None }
 }
 
 fn quorum(voters: VoterSource, epoch: i32, log_end: i64) -> Quorum {
@@ -404,7 +404,7 @@ fn redirects_to_a_removed_leader_do_not_delay_an_election() {
     let config = QuorumConfig { replica: voter(1).key, ..config() };
     let (epoch, leader) = (LeaderEpoch(4), Some(BrokerId(3)));
     let quorum_state = QuorumState { epoch, leader, voted: None };
-    let start = Start { quorum_state, log_end: Offset(9), last_epoch: epoch, voters, before: None };
+    let start = Start { quorum_state, ..start(voters, 4, 9) };
     let mut quorum = Quorum::new(config, start).unwrap();
     quorum.step(Input::Start, at(0)).unwrap();
     let response = Fetched {
@@ -915,5 +915,31 @@ fn an_invalid_voter_change_is_rejected_with_its_reason() {
         (VoterChange::Remove(ME), VoterChangeError::InFlight),
     ] {
         assert_eq!(quorum.change_voters(change.clone()), Err(want), "{change:?}");
+    }
+}
+
+#[test]
+fn a_voter_that_lost_records_votes_as_before_and_stands_only_once_it_has_them_again() {
+    let (epoch, end) = (LeaderEpoch(4), Offset(20));
+    // The lost records may have added voters, so a log that names only this one is no exception.
+    for ids in [&[1, 2, 3][..], &[1]] {
+        let lost_position = Some(LogPosition { epoch, end });
+        let start = Start { lost_position, ..start(VoterSource::Log(voters(ids)), 4, 9) };
+        let mut quorum = Quorum::new(config(), start).unwrap();
+        quorum.step(Input::Start, at(0)).unwrap();
+        let stands =
+            |quorum: &mut Quorum| !quorum.step(Input::Tick, at(60_000)).unwrap().is_empty();
+        for (last_epoch, log_end, want) in [(4, 19, false), (3, 30, false), (4, 20, true)] {
+            let request =
+                VoteRequest { log_end: Offset(log_end), pre_vote: true, ..vote(4, last_epoch) };
+            let actions = quorum.step(Input::Vote(request), at(1)).unwrap();
+            let is_granted =
+                matches!(actions[..], [Action::Vote(VoteResult { granted: true, .. })]);
+            assert_eq!(is_granted, want, "{ids:?} {last_epoch} {log_end}");
+        }
+        quorum.followed((end.plus(-1), epoch, 1), Offset::NONE, at(2));
+        assert!(!stands(&mut quorum) && quorum.to_write().is_none(), "{ids:?}");
+        quorum.followed((end, epoch, 1), Offset::NONE, at(3));
+        assert!(stands(&mut quorum), "{ids:?}");
     }
 }

@@ -187,7 +187,8 @@ impl Cluster {
         let voter = (was_voter || has_vote(&voters)).then(|| key(id));
         let stored = (!is_lost).then(|| node.state.clone());
         let quorum_state = QuorumState::recover(stored, None, last_epoch, voter);
-        let start = Start { quorum_state, log_end, last_epoch, voters, before };
+        let start =
+            Start { quorum_state, log_end, last_epoch, voters, before, lost_position: None };
         node.quorum = Some(Quorum::new(config, start).expect("the stored state is valid"));
         self.step(id, Input::Start);
     }

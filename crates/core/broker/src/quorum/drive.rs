@@ -19,6 +19,7 @@ use ottla_storage::{StorageError, is_temporary};
 
 use super::retention::Retention;
 use super::status::StateGuard;
+use super::synced_end::SyncedEnd;
 use super::{
     ControllerReply, MetadataQuorum, QuorumError, QuorumJob, SessionClock, State, snapshot,
     state_file,
@@ -241,7 +242,10 @@ impl MetadataQuorum {
     /// Flushes the log and reports the result to Raft. Returns whether more records were appended meanwhile.
     fn flush(&self, effects: &mut Effects) -> bool {
         let _step = self.step_lock.lock();
-        let work = self.state.lock().log.flush_work();
+        let (work, synced) = {
+            let mut state = self.state.lock();
+            (state.log.flush_work(), SyncedEnd::of(&state.raft))
+        };
         let result = match work {
             Ok(work) => work.run().map(|()| work.covers),
             Err(StorageError::Full { source, .. } | StorageError::TooManyFiles { source, .. }) => {
@@ -255,6 +259,9 @@ impl MetadataQuorum {
             self.try_resign(error);
             self.runtime.retry(QuorumJob::FlushMetadata);
             return false;
+        }
+        if let Ok(covers) = &result {
+            self.synced_end.record(synced.filter(|it| it.position.end == covers.end_offset));
         }
         let mut state = self.state.lock();
         let now = self.runtime.now();
@@ -441,7 +448,11 @@ impl MetadataQuorum {
             state.fail_from(Offset::ZERO, ErrorCode::NotController);
             let mut responses = std::mem::take(&mut state.committed.responses);
             responses.append(&mut state.committed.immediate);
-            (responses, state.log.close(now))
+            let result = state.log.close(now);
+            let end = state.log.log_end_offset();
+            let synced = SyncedEnd::of(&state.raft).filter(|it| it.position.end == end);
+            self.synced_end.record_durably(synced.filter(|_| result.is_ok()));
+            (responses, result)
         };
         for (promise, response) in responses {
             promise.complete(response);

@@ -23,7 +23,10 @@ use ottla_raft::{
 use ottla_runtime::rpc::{CallError, Sender, TrafficClass};
 
 use super::drive::Effects;
+use super::segments::Chain;
+use super::synced_end::SyncedEnd;
 use super::{MetadataQuorum, QuorumError, QuorumJob, State, open, snapshot};
+use crate::observability::health::NodeCause;
 
 /// The Fetch version that observers send: the first with the leader's endpoint and a directory id (KIP-853).
 /// Voters send the latest, because version 18 (KIP-1166) lets them learn of commits immediately.
@@ -140,6 +143,11 @@ impl MetadataQuorum {
                 self.directory.take_offline(&error.to_string());
             }
         }
+        if self.health.has(NodeCause::MetadataDamage)
+            && self.state.lock().raft.lost_position().is_none()
+        {
+            self.health.resolve(now, |issue| issue.cause == NodeCause::MetadataDamage);
+        }
         self.finish(effects);
     }
 
@@ -177,13 +185,13 @@ impl MetadataQuorum {
                     state.leader_high_watermark = Some(fetched.high_watermark);
                     self.cache.confirm_committed_end(fetched.high_watermark, sent_at);
                 }
-                let valid = valid_prefix(&records, fetched.epoch);
+                let valid = state.valid_prefix(&records, fetched.epoch);
                 if valid.is_empty() && !records.is_empty() {
                     state.raft.fetch_failed(number, FetchFailure::Other, now);
                     if self.may_log_follow_error(now) {
                         tracing::error!(
                             "failed to replicate the metadata log: the leader sent an invalid \
-                             batch at offset {}; if this persists, check the leader's disk",
+                             batch at offset {}; if this persists, restart the active controller and check its disk",
                             state.log.log_end_offset()
                         );
                     }
@@ -195,7 +203,10 @@ impl MetadataQuorum {
                 let (_, local_end) = state.log.end_offset_for_epoch(epoch);
                 let end = if local_end < Offset::ZERO { end } else { end.min(local_end) };
                 self.divergence.check_truncation(end, state.committed_end())?;
-                state.truncate(end, effects)
+                self.synced_end.withdraw(&state.raft)?;
+                state.truncate(end, effects)?;
+                self.synced_end.resume();
+                Ok(())
             }
             FetchAction::Load(id) => {
                 self.divergence.check_truncation(id.end, state.committed_end())?;
@@ -228,8 +239,21 @@ impl MetadataQuorum {
             return Ok(());
         }
         self.state.lock().writes.leader_is_ahead(now.monotonic);
-        let snapshot = snapshot::decode(bytes, id, &"the leader's snapshot")?;
+        let snapshot = match snapshot::decode(bytes, id, &"the leader's snapshot") {
+            // The leader's disk is at fault, so this node keeps running.
+            Err(error @ QuorumError::CorruptSnapshot { .. }) => {
+                self.state.lock().raft.fetch_failed(number, FetchFailure::Other, now);
+                if self.may_log_follow_error(now) {
+                    tracing::error!(
+                        "failed to replicate the metadata log: {error}; restart the active controller"
+                    );
+                }
+                return Ok(());
+            }
+            decoded => decoded?,
+        };
         self.check_snapshot(&snapshot.image)?;
+        self.synced_end.withdraw(&self.state.lock().raft)?;
         snapshot::store(&*self.disk, &self.dir, id, bytes)?;
         let mut state = self.state.lock();
         let created = snapshot.image.provenance().timestamp;
@@ -247,8 +271,11 @@ impl MetadataQuorum {
         state.raft.snapshot_loaded(id, snapshot.voters, now);
         state.committed.image = Some(snapshot.image);
         state.publish_soon(effects);
+        let synced = SyncedEnd::of(&state.raft);
         drop(state);
         truncated?;
+        self.synced_end.resume();
+        self.synced_end.record(synced);
         snapshot::remove_older(&*self.disk, &self.dir, id)
     }
 
@@ -345,16 +372,21 @@ impl State {
             }
         })
     }
-}
 
-/// Returns the fetched batches before the first that is corrupt or newer than `epoch`. A leader
-/// sends such bytes if it is deposed and rewrites its log while the response is being sent.
-fn valid_prefix(records: &[u8], epoch: LeaderEpoch) -> &[u8] {
-    let valid = batches(records).map_while(Result::ok).take_while(|batch| {
-        batch.header().partition_leader_epoch <= epoch && batch.verify_crc().is_ok()
-    });
-    let len: usize = valid.map(|batch| batch.bytes().len()).sum();
-    records.get(..len).unwrap_or_default()
+    /// Returns the fetched batches before the first that is corrupt, does not continue the log, or is newer than
+    /// `epoch`. A leader sends such bytes if its disk is damaged, or if it is deposed and rewrites its log while the
+    /// response is being sent.
+    fn valid_prefix<'a>(&self, records: &'a [u8], epoch: LeaderEpoch) -> &'a [u8] {
+        let position = self.raft.position();
+        let mut chain = Chain { end: position.end, epoch: Some(position.epoch) };
+        let valid = batches(records).map_while(Result::ok).take_while(|batch| {
+            batch.header().partition_leader_epoch <= epoch
+                && batch.verify_crc().is_ok()
+                && chain.append(batch).is_ok()
+        });
+        let len: usize = valid.map(|batch| batch.bytes().len()).sum();
+        records.get(..len).unwrap_or_default()
+    }
 }
 
 fn fetch_request(quorum: &MetadataQuorum, outbound: &OutboundFetch) -> FetchRequest {

@@ -26,11 +26,15 @@ mod pre_vote;
 pub mod recovery;
 mod requests;
 mod retention;
+mod segments;
 mod session_clock;
+mod set_aside;
 mod snapshot;
 mod state_file;
 mod stats;
 mod status;
+mod survey;
+mod synced_end;
 mod write_health;
 
 use std::collections::VecDeque;
@@ -73,6 +77,7 @@ use self::divergence::DivergenceGuard;
 use self::drive::Effects;
 use self::session_clock::SessionClock;
 use self::status::{StateGuard, StateLock};
+use self::synced_end::SyncedEndFile;
 use self::write_health::WriteHealth;
 use crate::observability::health::HealthIssues;
 
@@ -110,6 +115,14 @@ pub enum QuorumError {
         /// The decoding or read error.
         reason: String,
     },
+    /// A snapshot is incomplete, or fails a checksum.
+    #[error("{name} is corrupt: {reason}")]
+    CorruptSnapshot {
+        /// The snapshot's path, or its origin.
+        name: String,
+        /// The decoding error.
+        reason: String,
+    },
     /// A record is inconsistent with the preceding records.
     #[error("failed to replay a metadata record: {0}")]
     Replay(String),
@@ -122,7 +135,7 @@ pub enum QuorumError {
     /// The batches of a failed append could not be truncated.
     #[error("failed to truncate a failed change from the metadata log: {0}")]
     NotTakenBack(#[source] StorageError),
-    /// `quorum-state` is unreadable, or another state file keeps the node out of the quorum.
+    /// The state of a file or directory keeps the node out of the quorum.
     #[error("{path}: {reason}")]
     QuorumState {
         /// The path of the file.
@@ -176,6 +189,7 @@ pub struct MetadataQuorum {
     publish_lock: Mutex<()>,
     decisions: DecisionLog,
     divergence: DivergenceGuard,
+    synced_end: SyncedEndFile,
     /// The earliest time to log another retriable replication error, which recurs with every fetch.
     follow_error_at: Mutex<Monotonic>,
     in_flight: Mutex<requests::InFlight>,

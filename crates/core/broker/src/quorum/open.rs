@@ -20,15 +20,19 @@ use ottla_replication::partition::Directory;
 use ottla_runtime::rpc::{BrokerLiveness, ControllerChannel, PeerClient, Transport};
 use ottla_runtime::wait::WaitList;
 use ottla_runtime::{MetadataCache, Scheduler};
+use ottla_storage::dirs::METADATA_LOG;
 use ottla_storage::{Disk, Log, LogDisk, LogSettings, OpenFiles, OpenLog, UnreadablePages};
 
 use super::drive::Effects;
+use super::snapshot::Snapshot;
+use super::survey::Survey;
+use super::synced_end::{SyncedEnd, SyncedEndFile};
 use super::{
     Committed, DecisionLog, DivergenceGuard, MetadataQuorum, QuorumError, QuorumJob, SessionClock,
     State, StateLock, WriteHealth, divergence, snapshot, state_file,
 };
 use crate::log::KnownTopics;
-use crate::observability::health::HealthIssues;
+use crate::observability::health::{HealthIssues, NodeCause};
 
 /// The limit on metadata that is appended but not yet flushed.
 const UNFLUSHED_BYTES_MAX: u64 = 64 << 20;
@@ -75,48 +79,26 @@ impl MetadataQuorum {
         config: &Arc<BrokerConfig>,
         now: Now,
     ) -> Result<(Self, KnownTopics), QuorumError> {
-        let dir = open.directory.path.join("__cluster_metadata-0");
-        let disk = open.disk;
+        let dir = open.directory.path.join(METADATA_LOG);
+        let disk = Arc::clone(&open.disk);
         disk.create_dir_all(&dir).map_err(|error| QuorumError::io("create", &dir, error))?;
         divergence::check(&*disk, &dir)?;
-        let SnapshotState { image, mut voters, bootstrap } =
-            SnapshotState::read(&*disk, &dir, open.static_voters)?;
-        let start = image.provenance().offset.plus(1);
-        let log_disk = LogDisk::new(Arc::clone(&disk), OpenFiles::new(usize::MAX));
-        let log = open_log(
-            log_disk.remembering(open.unreadable_pages),
-            &dir,
-            config,
-            image.provenance(),
-            now,
-        )?;
-        let settings = controller_config(config, &open.cluster_id, &voters);
-        let mut controller = Controller::new(ControllerConfig { bootstrap, ..settings }, image);
-        // The offset of the last VotersRecord, and the voters that apply again if that record is truncated.
-        let mut before = None;
-        replay(&log, start, &mut controller, &mut |at, found| {
-            if let Some(found) = found {
-                let earlier = std::mem::replace(&mut voters, VoterSource::Log(found));
-                before = Some((at.offset, earlier));
-            }
-        })?;
-        let known_topics = KnownTopics::new(controller.speculative(), open.node_id);
-        let last_epoch = controller.speculative().provenance().epoch.max(LeaderEpoch(0));
-        let replica = ReplicaKey { id: open.node_id, directory_id: open.directory.id };
-        let was_voter =
-            before.as_ref().is_some_and(|(_, earlier)| earlier.voters().contains(replica));
-        let is_voter = config.is_controller() && (was_voter || voters.voters().contains(replica));
-        let quorum_state =
-            state_file::recover(&*disk, &dir, last_epoch, is_voter.then_some(replica))?;
-        let start =
-            Start { quorum_state, log_end: log.log_end_offset(), last_epoch, voters, before };
-        let settings = quorum_config(config, replica, open.endpoints, open.seed);
-        let raft = Quorum::new(settings, start)?;
+        state_file::check(&*disk, &dir)?;
+        let survey = Survey::read(&*disk, &dir)?;
+        survey.check_recoverable()?;
+        if let Some(loss) = survey.describe_loss() {
+            report_loss(&deps.health, &dir, &loss, now);
+        }
+        let findings = survey.set_aside(&*disk)? + state_file::set_aside_corrupt(&*disk, &dir)?;
+        let (mut state, known_topics) = State::recover(&open, survey, config, now)?;
+        state.counters.damage_findings = findings;
         let epoch_at = |offset: Offset| {
-            if offset < log.log_end_offset() { log.epoch_at(offset) } else { None }
+            if offset < state.log.log_end_offset() { state.log.epoch_at(offset) } else { None }
         };
         let divergence = DivergenceGuard::open(Arc::clone(&disk), dir.clone(), epoch_at);
-        let state = State::new(raft, controller, log, snapshot::list(&*disk, &dir)?);
+        let has_lost_records = state.raft.lost_position().is_some();
+        let synced_end = SyncedEndFile::new(Arc::clone(&disk), dir.clone(), has_lost_records);
+        synced_end.record(SyncedEnd::of(&state.raft));
         let state = StateLock::new(state);
         let QuorumDeps { runtime, cache, peers, controller_transport, liveness, health } = deps;
         let leader = state.leader_reader();
@@ -137,6 +119,7 @@ impl MetadataQuorum {
             publish_lock: Mutex::default(),
             decisions: DecisionLog::default(),
             divergence,
+            synced_end,
             follow_error_at: Mutex::default(),
             in_flight: Mutex::default(),
         };
@@ -164,6 +147,7 @@ impl MetadataQuorum {
                 let mut state = self.state.lock();
                 state.log.flushed(work.covers, now);
                 state.flushing = false;
+                self.synced_end.record(SyncedEnd::of(&state.raft));
             }
             self.step(Input::Flushed { end }, now, &mut effects)?;
         }
@@ -176,6 +160,53 @@ impl MetadataQuorum {
 }
 
 impl State {
+    /// Opens and replays the intact part of the log, once the rest is set aside.
+    fn recover(
+        open: &OpenQuorum,
+        survey: Survey<'_>,
+        config: &Arc<BrokerConfig>,
+        now: Now,
+    ) -> Result<(Self, KnownTopics), QuorumError> {
+        let (disk, dir, lost_position) = (&open.disk, survey.dir, survey.lost_position());
+        let configured = match open.static_voters.clone() {
+            // Like a new controller, the node learns the voters of a dynamic quorum from the leader.
+            None if lost_position.is_some() => VoterSource::Bootstrap(VoterSet::default()),
+            voters => VoterSource::Static(voters.unwrap_or_default()),
+        };
+        let SnapshotState { image, mut voters, bootstrap } =
+            SnapshotState::new(survey.snapshot, configured);
+        let start = image.provenance().offset.plus(1);
+        let log_disk = LogDisk::new(Arc::clone(disk), OpenFiles::new(usize::MAX))
+            .remembering(Arc::clone(&open.unreadable_pages));
+        let log = open_log(log_disk, dir, config, start, now)?;
+        let settings = controller_config(config, &open.cluster_id, &voters);
+        let mut controller = Controller::new(ControllerConfig { bootstrap, ..settings }, image);
+        // The offset of the last VotersRecord, and the voters that apply again if that record is truncated.
+        let mut before = None;
+        replay(&log, start, &mut controller, &mut |at, found| {
+            if let Some(found) = found {
+                let earlier = std::mem::replace(&mut voters, VoterSource::Log(found));
+                before = Some((at.offset, earlier));
+            }
+        })?;
+        let known_topics = KnownTopics::new(controller.speculative(), open.node_id);
+        let last_epoch = controller.speculative().provenance().epoch.max(LeaderEpoch(0));
+        let replica = ReplicaKey { id: open.node_id, directory_id: open.directory.id };
+        let was_voter =
+            before.as_ref().is_some_and(|(_, earlier)| earlier.voters().contains(replica));
+        // Lost records may have made this node a voter.
+        let may_have_voted =
+            was_voter || voters.voters().contains(replica) || lost_position.is_some();
+        let voter = (config.is_controller() && may_have_voted).then_some(replica);
+        let log_epoch = lost_position.map_or(last_epoch, |lost| lost.epoch);
+        let quorum_state = state_file::recover(&**disk, dir, log_epoch, voter)?;
+        let log_end = log.log_end_offset();
+        let start = Start { quorum_state, log_end, last_epoch, voters, before, lost_position };
+        let settings = quorum_config(config, replica, open.endpoints.clone(), open.seed);
+        let raft = Quorum::new(settings, start)?;
+        Ok((Self::new(raft, controller, log, snapshot::list(&**disk, dir)?), known_topics))
+    }
+
     fn new(
         mut raft: Quorum,
         controller: Controller,
@@ -215,12 +246,23 @@ impl State {
     }
 }
 
-/// Opens the log and ensures that it continues the newest snapshot, whose last record is `last`.
+/// Raises the health issue that lasts until the node has fetched the lost records again.
+fn report_loss(health: &HealthIssues, dir: &Path, loss: &str, now: Now) {
+    health.raise(NodeCause::MetadataDamage, &dir.display().to_string(), now, || {
+        format!(
+            "{loss}. This node fetches the records again from the active controller. Until then it \
+             cannot be elected, and votes for no shorter log. Check the disk. If no controller becomes \
+             active although all run, see \"Damaged metadata\" in docs/DISASTER-RECOVERY.md"
+        )
+    });
+}
+
+/// Opens the log and ensures that it continues the snapshot, which ends at `start`.
 fn open_log(
     log_disk: LogDisk,
     dir: &Path,
     config: &BrokerConfig,
-    last: Provenance,
+    start: Offset,
     now: Now,
 ) -> Result<Log, QuorumError> {
     let options = OpenLog {
@@ -234,28 +276,25 @@ fn open_log(
     let disk = Arc::clone(&log_disk.disk);
     let (mut log, recovery) = Log::open(log_disk, dir.to_owned(), log_settings(config), options)?;
     snapshot::remove_partial(&*disk, dir);
+    if let Some(cut) = &recovery.cut {
+        let kept: String = cut.kept.iter().map(|it| format!("; kept {}", it.display())).collect();
+        tracing::warn!(
+            "truncated {} bytes of the metadata log at offset {}, which are not known to have been \
+             synced: {}{kept}",
+            cut.removed_bytes,
+            cut.end_offset,
+            cut.why
+        );
+    }
     if recovery.must_sync {
         log.sync(now)?;
     }
-    let start = last.offset.plus(1);
     snapshot::check_covers(dir, start, log.log_start_offset())?;
-    // A follower that crashed while installing the leader's snapshot still has its old log, which
-    // is too short or has diverged in an earlier epoch.
-    if log.log_end_offset() < start || ends_before_epoch(&log, last.epoch) {
+    // A follower that crashed while installing the leader's snapshot still has its old log.
+    if log.log_end_offset() < start {
         log.truncate_fully_and_start_at(start, ottla_protocol::ids::Timestamp::NONE)?;
     }
     Ok(log)
-}
-
-/// Whether the log's last batch is older than `epoch`, by both the epoch cache and its header.
-fn ends_before_epoch(log: &Log, epoch: LeaderEpoch) -> bool {
-    let end = log.log_end_offset();
-    let header_epoch = || {
-        let bytes = log.read(end.plus(-1), READ_BYTES, end, true).ok()?.read().ok()?;
-        Some(batches(&bytes).last()?.ok()?.header().partition_leader_epoch)
-    };
-    log.latest_epoch().is_some_and(|latest| latest < epoch)
-        && header_epoch().is_some_and(|latest| latest < epoch)
 }
 
 /// The state from the newest snapshot, on top of which the log is replayed.
@@ -267,16 +306,11 @@ struct SnapshotState {
 }
 
 impl SnapshotState {
-    fn read(
-        disk: &dyn Disk,
-        dir: &Path,
-        static_voters: Option<VoterSet>,
-    ) -> Result<Self, QuorumError> {
-        let mut voters = VoterSource::Static(static_voters.unwrap_or_default());
-        let Some(newest) = snapshot::list(disk, dir)?.into_iter().next_back() else {
-            return Ok(Self { image: Image::default(), voters, bootstrap: Vec::new() });
+    /// `voters` apply unless the snapshot has some.
+    fn new(snapshot: Option<Snapshot>, mut voters: VoterSource) -> Self {
+        let Some(snapshot) = snapshot else {
+            return Self { image: Image::default(), voters, bootstrap: Vec::new() };
         };
-        let snapshot = snapshot::load(disk, dir, newest)?;
         if let Some(found) = snapshot.voters {
             voters = if snapshot.id.end == Offset::ZERO {
                 VoterSource::Bootstrap(found)
@@ -285,11 +319,11 @@ impl SnapshotState {
             };
         }
         if snapshot.id.end > Offset::ZERO {
-            return Ok(Self { image: snapshot.image, voters, bootstrap: Vec::new() });
+            return Self { image: snapshot.image, voters, bootstrap: Vec::new() };
         }
         // Start from an empty image: the first leader appends the bootstrap records to the log.
         let bootstrap = snapshot.records.into_iter().map(VersionedRecord::v0).collect();
-        Ok(Self { image: Image::default(), voters, bootstrap })
+        Self { image: Image::default(), voters, bootstrap }
     }
 }
 

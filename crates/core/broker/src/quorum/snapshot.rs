@@ -13,7 +13,7 @@ use ottla_raft::{
 };
 use ottla_storage::{Disk, OpenMode};
 
-use super::QuorumError;
+use super::{QuorumError, synced_end};
 
 /// The size limit of a batch in a snapshot.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -60,7 +60,8 @@ pub(super) fn decode(
     let mut voters = None;
     let mut timestamp = Timestamp::NONE;
     let mut has_footer = false;
-    let corrupt = |reason: String| QuorumError::Damaged {
+    let corrupt = |reason| QuorumError::CorruptSnapshot { name: name.to_string(), reason };
+    let unknown = |reason: String| QuorumError::Damaged {
         offset: id.end,
         reason: format!("{name}: {reason}"),
     };
@@ -69,14 +70,14 @@ pub(super) fn decode(
         batch.verify_crc().map_err(|error| corrupt(error.to_string()))?;
         timestamp = batch.header().max_timestamp;
         if batch.header().is_control() {
-            let found = decode_control(&batch).map_err(|error| corrupt(error.to_string()))?;
+            let found = decode_control(&batch).map_err(|error| unknown(error.to_string()))?;
             has_footer = found.contains(&ControlRecord::SnapshotFooter);
             // A kraft.version of 1 or more means a dynamic quorum, even if the snapshot lists no voters yet.
             let is_dynamic =
                 found.iter().any(|record| matches!(record, ControlRecord::KRaftVersion(1..)));
             voters = voters_of(found).or(voters).or(is_dynamic.then(VoterSet::default));
         } else {
-            let (_, records) = read_batch(&batch).map_err(|error| corrupt(error.to_string()))?;
+            let (_, records) = read_batch(&batch).map_err(|error| unknown(error.to_string()))?;
             records
                 .iter()
                 .try_for_each(|record| image.replay(record))
@@ -87,8 +88,7 @@ pub(super) fn decode(
         }
     }
     if !has_footer && id.end > Offset::ZERO {
-        let reason = "the snapshot is truncated; restore it, or copy the newest from another node";
-        return Err(corrupt(reason.to_owned()));
+        return Err(corrupt("the snapshot is truncated".to_owned()));
     }
     image.set_provenance(Provenance { offset: id.end.plus(-1), epoch: id.epoch, timestamp });
     Ok(Snapshot { id, image, voters, records: bootstrap })
@@ -207,7 +207,8 @@ pub(super) fn remove_older(
 /// Deletes the partial snapshots that a crash left behind. A failure only wastes disk space.
 pub(super) fn remove_partial(disk: &dyn Disk, dir: &Path) {
     let entries = disk.list(dir).unwrap_or_default();
-    for entry in entries.iter().filter(|entry| entry.name.ends_with(".checkpoint.part")) {
+    let is_partial = |name: &str| name.ends_with(".checkpoint.part") && name != synced_end::FILE;
+    for entry in entries.iter().filter(|entry| is_partial(&entry.name)) {
         let _best_effort = disk.remove_file(&dir.join(&entry.name));
     }
 }

@@ -1,15 +1,18 @@
 //! Stores this node's epoch and vote in `quorum-state`, and in a backup of that file.
 //!
 //! Strimzi deletes `quorum-state` before every start. Kafka then forgets its vote; the backup lets Ottla keep it.
+//!
+//! A file that cannot be parsed is set aside, and counts as deleted. Neither file has a checksum, so a changed digit
+//! passes: the higher epoch wins, and among equal epochs `quorum-state` does.
 
 use std::path::Path;
 
 use ottla_protocol::ids::LeaderEpoch;
-use ottla_raft::{QuorumState, ReplicaKey};
+use ottla_raft::{InvalidQuorumState, QuorumState, ReplicaKey};
 use ottla_storage::Disk;
 use ottla_storage::dirs::{QUORUM_STATE, files};
 
-use super::QuorumError;
+use super::{QuorumError, set_aside};
 
 /// The name of the backup of `quorum-state`. Kafka ignores this file.
 const BACKUP: &str = "quorum-state.backup";
@@ -43,13 +46,34 @@ pub(super) fn recover(
     Ok(state)
 }
 
-/// Fails where [`recover`] would, without changing a file.
+/// Fails if a file is unreadable, or if a later release seems to have written the state. Changes no file.
 pub(super) fn check(disk: &dyn Disk, dir: &Path) -> Result<(), QuorumError> {
-    [QUORUM_STATE, BACKUP].into_iter().try_for_each(|name| read(disk, &dir.join(name)).map(drop))
+    let path = dir.join(QUORUM_STATE);
+    let has_backup = matches!(parse(disk, &dir.join(BACKUP))?, Some(Ok(_)));
+    if let Some(Err(error @ InvalidQuorumState::Version(_))) = parse(disk, &path)?
+        && !has_backup
+    {
+        return Err(QuorumError::QuorumState { path, reason: error.to_string() });
+    }
+    Ok(())
+}
+
+/// Sets aside the files that cannot be parsed, and returns their number.
+pub(super) fn set_aside_corrupt(disk: &dyn Disk, dir: &Path) -> Result<u64, QuorumError> {
+    let mut count = 0;
+    for path in [QUORUM_STATE, BACKUP].map(|name| dir.join(name)) {
+        if let Some(Err(error)) = parse(disk, &path)? {
+            let kept = set_aside::rename(disk, &path)?;
+            tracing::warn!("{error}; moved the file to {}", kept.display());
+            count += 1;
+        }
+    }
+    Ok(count)
 }
 
 /// The highest epoch in `quorum-state` and its backup.
 pub(super) fn highest_epoch(disk: &dyn Disk, dir: &Path) -> Result<LeaderEpoch, QuorumError> {
+    check(disk, dir)?;
     let epoch = |name| read(disk, &dir.join(name)).map(|state| state.unwrap_or_default().epoch);
     Ok(epoch(QUORUM_STATE)?.max(epoch(BACKUP)?))
 }
@@ -69,9 +93,14 @@ pub(super) fn write(
 }
 
 fn read(disk: &dyn Disk, path: &Path) -> Result<Option<QuorumState>, QuorumError> {
-    let Some(text) = files::read_text(disk, path)? else { return Ok(None) };
-    let invalid = |reason| QuorumError::QuorumState { path: path.to_owned(), reason };
-    QuorumState::parse(&text).map(Some).map_err(|error| invalid(error.to_string()))
+    Ok(parse(disk, path)?.and_then(Result::ok))
+}
+
+fn parse(
+    disk: &dyn Disk,
+    path: &Path,
+) -> Result<Option<Result<QuorumState, InvalidQuorumState>>, QuorumError> {
+    Ok(files::read(disk, path)?.map(|bytes| QuorumState::parse(&String::from_utf8_lossy(&bytes))))
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ pub(super) fn render(page: &mut Page, broker: &Broker, traffic: &RaftTraffic) {
     page.family(declared::RAFT_STATE).sample([stats.state], 1);
     page.single(declared::RAFT_VOTE, stats.vote.map_or(-1, |id| id.0));
     page.single(declared::RAFT_LOG_END_OFFSET, stats.log_end.0);
+    page.single(declared::METADATA_DAMAGE, stats.counters.damage_findings);
     page.single(declared::RAFT_REQUESTS, traffic.requests.get());
     page.single(declared::RAFT_BYTES_OUT, traffic.bytes_out.get());
     page.single(declared::RAFT_RESPONSES, traffic.responses.get());

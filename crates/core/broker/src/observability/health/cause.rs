@@ -62,6 +62,8 @@ causes! {
     TopicCreation = "topic-creation", Warning, TEN_MINUTES;
     /// Produce requests with `acks=all` are rejected because the ISR is below `min.insync.replicas`.
     InSyncReplicas = "in-sync-replicas", Warning, ONE_MINUTE;
+    /// The metadata log has lost synced records, and has not yet fetched them again.
+    MetadataDamage = "metadata-damage", Warning, UNTIL_RESOLVED;
     /// A disk is low on space.
     DiskLow = "disk-low", Warning, UNTIL_RESOLVED;
     /// A certificate that a listener presents has expired.

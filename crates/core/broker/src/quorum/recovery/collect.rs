@@ -81,6 +81,7 @@ impl StoppedNode {
             election_epoch: state_file::highest_epoch(&*disk, &metadata_log)?.0,
             metadata_epoch: image.provenance().epoch.0.max(0),
             metadata_end: image.provenance().offset.plus(1).0,
+            lost_metadata: stored.lost_position.map(|lost| (lost.epoch.0, lost.end.0)),
             min_isr: config.get(keys::MIN_INSYNC_REPLICAS),
             replicas,
             removed,

@@ -32,6 +32,8 @@ pub struct PartitionPlan {
 /// A kind of loss or danger that a plan names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Risk {
+    /// A damaged metadata log was longer than the chosen one.
+    DamagedMetadata,
     /// No participating broker has a log of a partition.
     NoReplica,
     /// No member of a partition's ISR or ELR has a log of it.
@@ -55,6 +57,10 @@ impl Risk {
     #[must_use]
     pub const fn describe(self) -> (&'static str, &'static str) {
         match self {
+            Self::DamagedMetadata => (
+                "damaged-metadata",
+                "Damaged metadata logs with records that no participant has intact. Those changes are undone, including ones to ACLs, passwords and retention",
+            ),
             Self::NoReplica => (
                 "no-replica",
                 "Partitions without a surviving replica. Their records are lost; they start empty once one of their brokers runs",
@@ -181,7 +187,14 @@ impl<'a> Survey<'a> {
             );
         }
         let image = &source.image;
+        let kept = source.position();
         for report in reports {
+            if let Some((epoch, end)) = report.node.lost_metadata
+                && (epoch, end) > (kept.epoch.0, kept.end.0)
+            {
+                let subject = format!("offsets {} to {end} on node {}", kept.end, report.node_id());
+                self.add_risk(Risk::DamagedMetadata, subject);
+            }
             for (name, _) in last_copies(report, image, &self.partitions) {
                 self.add_risk(Risk::RemovedLog, format!("{name} on broker {}", report.node_id()));
             }

@@ -34,6 +34,9 @@ pub(super) struct NodeState {
     pub(super) election_epoch: i32,
     pub(super) metadata_epoch: i32,
     pub(super) metadata_end: i64,
+    /// The epoch and the end offset that the metadata log had before it lost records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) lost_metadata: Option<(i32, i64)>,
     /// The static `min.insync.replicas`.
     pub(super) min_isr: i32,
     pub(super) replicas: Vec<Replica>,

@@ -11,6 +11,7 @@ mod disks;
 mod forwarding;
 mod isr;
 mod last_copies;
+mod metadata_damage;
 mod mirror_append;
 mod paused_metadata;
 mod quorum;

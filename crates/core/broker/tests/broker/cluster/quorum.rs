@@ -173,10 +173,11 @@ fn a_controller_that_truncates_after_its_snapshot_keeps_committed_records() {
     assert_ne!(cluster.controller(leader), leader);
     let written = disk.take_ops().into_iter().map(|op| op.path);
     let older = written.filter(|path| path.ends_with(".part") && Some(path) < own.as_ref());
+    let older = older.filter(|path| !path.contains("synced-end"));
     assert_eq!(older.collect::<Vec<_>>(), [""; 0], "own: {own:?}");
 }
 
-fn creation(name: &str) -> CreateTopicsRequest {
+pub(super) fn creation(name: &str) -> CreateTopicsRequest {
     let (num_partitions, replication_factor) = (1, 1);
     let name = name.into();
     let topic = CreatableTopic { name, num_partitions, replication_factor, ..Default::default() };
@@ -362,13 +363,14 @@ fn a_diverged_log_is_not_replayed_onto_a_snapshot_of_a_later_epoch() {
 }
 
 #[test]
-fn a_node_does_not_start_from_a_truncated_snapshot() {
+fn a_node_does_not_start_from_a_truncated_snapshot_that_its_log_does_not_replace() {
     let disk = formatted();
     let _node = snapshotting_node(&disk);
     let disk = disk.crash_keep_all();
     let name = snapshot_files(&disk).pop().unwrap();
     let snapshot = disk.get(&name).unwrap();
     disk.put(&name, &snapshot[..snapshot.len() / 2]);
+    disk.put("/data/__cluster_metadata-0/00000000000000000000.log", &[]);
     let error = Node::prepare(&disk, &[], usize::MAX).map(drop).unwrap_err().to_string();
     assert!(error.contains("the snapshot is truncated"), "{error}");
 }

@@ -16,7 +16,7 @@ use super::*;
 const METADATA: &str = "/data/__cluster_metadata-0";
 const SEGMENT: &str = "/data/t-0/00000000000000000000.log";
 
-fn endpoints(id: i32) -> Vec<Endpoint> {
+pub(super) fn endpoints(id: i32) -> Vec<Endpoint> {
     vec![Endpoint {
         listener: "CONTROLLER".into(),
         host: "localhost".into(),
@@ -37,7 +37,7 @@ impl Cluster {
     }
 
     /// Kills the nodes, and writes back their page caches.
-    fn halt(&mut self, ids: &[i32]) {
+    pub(super) fn halt(&mut self, ids: &[i32]) {
         for &id in ids {
             self.kill(id);
             self.disks[id as usize - 1] = self.disks[id as usize - 1].crash_keep_all();
@@ -65,7 +65,7 @@ impl Cluster {
         ids.iter().map(|id| self.read_stopped(*id).report().clone()).collect()
     }
 
-    fn recover(&self, ids: &[i32]) -> Plan {
+    pub(super) fn recover(&self, ids: &[i32]) -> Plan {
         let plan = Plan::new(self.reports(ids)).unwrap();
         for id in ids {
             self.read_stopped(*id).apply(&plan).unwrap();
