@@ -246,6 +246,7 @@ impl Simulation {
         self.trace.note(self.now, format_args!("node {id} starts"));
         self.forget_interrupted_moves(id);
         self.damage_files(id);
+        self.damage_metadata(id);
         if self.topology.deletes_quorum_state {
             self.delete_quorum_state(id);
         }
@@ -256,6 +257,7 @@ impl Simulation {
         if let Err(reason) = machine.start(self.now, is_single_node, &mut self.rng) {
             return self.exit(id, &reason);
         }
+        self.check_metadata_findings(id);
         self.audit_restart(id);
         self.apply_effects(id);
     }

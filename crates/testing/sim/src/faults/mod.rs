@@ -5,6 +5,7 @@ mod correlated;
 pub(crate) mod disaster;
 mod edge_cases;
 mod file_damage;
+mod metadata_damage;
 pub(crate) mod rejection;
 pub(crate) mod schedule;
 pub(crate) mod tiered;
@@ -55,6 +56,8 @@ pub(crate) struct Faults {
     pub(crate) tiered_fault: Option<TieredFault>,
     pending_damage: BTreeMap<NodeId, PendingDamage>,
     has_wiped_voter: bool,
+    /// The voter whose metadata log was damaged.
+    damaged_voter: Option<NodeId>,
     has_deleted_state_backup: bool,
     /// The number of replicas that self-healing began to copy.
     pub(crate) healing_moves: u64,
@@ -384,6 +387,7 @@ impl Simulation {
         let mut dirs = topology.dirs();
         let is_replaceable =
             !(topology.is_static || topology.is_changing || self.faults.has_wiped_voter)
+                && self.faults.damaged_voter.is_none()
                 && topology.controllers().count() >= 3;
         if topology.is_controller(id) && !is_replaceable {
             dirs.retain(|dir| *dir != topology.metadata_dir());

@@ -1,0 +1,113 @@
+//! One file of one voter's metadata log is damaged while the voter is down. Any other report of damage is a false alarm.
+
+use std::path::Path;
+
+use ottla_storage::Disk;
+use ottla_storage::dirs::METADATA_LOG;
+use ottla_testkit::{MemDisk, Rng};
+
+use crate::driver::Simulation;
+use crate::driver::machine::Machine;
+use crate::topology::NodeId;
+use crate::{Mutation, ViolationKind};
+
+/// The end of the name of the file that says up to where the log was synced.
+const EVIDENCE: &str = "-synced-end.checkpoint.part";
+
+#[derive(Debug, Clone, Copy)]
+enum Change {
+    /// One bit anywhere in the file.
+    Bit,
+    /// One bit of a batch's base offset, length or leader epoch, which no CRC covers.
+    HeaderBit,
+    Zeroed,
+    Shortened,
+    Deleted,
+}
+
+impl Simulation {
+    /// May damage a voter that is about to start, at most once per run.
+    pub(crate) fn damage_metadata(&mut self, id: NodeId) {
+        let dir = Path::new(self.topology.metadata_dir()).join(METADATA_LOG);
+        let disk = self.machines[id].storage.disk.clone();
+        let files = |suffix: &str| {
+            let is_wanted =
+                |it: &String| Path::new(it).parent() == Some(&dir) && it.ends_with(suffix);
+            disk.tree().into_iter().filter(is_wanted).collect::<Vec<_>>()
+        };
+        if matches!(self.mutation.common(), Mutation::IgnoreSyncs(_) | Mutation::IgnoreDirSyncs(_))
+        {
+            // The checkers must detect these defects, so the node must not.
+            for path in files(EVIDENCE) {
+                let _deleted = disk.remove_file(Path::new(&path));
+            }
+            return;
+        }
+        if !self.may_damage_voter(id) || !self.rng.chance(1, 3) {
+            return;
+        }
+        let suffix = *self.rng.pick(&[".log", ".log", ".checkpoint"]);
+        let mut paths = files(suffix);
+        paths.retain(|path| disk.get(path).is_some_and(|bytes| !bytes.is_empty()));
+        if paths.is_empty() || files(EVIDENCE).is_empty() {
+            return;
+        }
+        let path = self.rng.pick(&paths).clone();
+        let changes =
+            [Change::Bit, Change::HeaderBit, Change::Zeroed, Change::Shortened, Change::Deleted];
+        let change = *self.rng.pick(&changes);
+        self.trace.note(self.now, format_args!("fault {change:?} in {path} on {id}"));
+        self.faults.damaged_voter = Some(id);
+        change.apply(&disk, &path, &mut self.rng);
+    }
+
+    /// Checks that a node that has started reports no damage, unless it had some.
+    pub(crate) fn check_metadata_findings(&mut self, id: NodeId) {
+        let findings = |it: &Machine| Some(it.broker()?.quorum.stats().counters.damage_findings);
+        let has_lying_disk = self.mutation.common() != Mutation::None;
+        if findings(&self.machines[id]) > Some(0)
+            && self.faults.damaged_voter != Some(id)
+            && !has_lying_disk
+        {
+            let message = format!("node {id} reports damage in its intact metadata log");
+            self.model.violate(ViolationKind::HealthyNodeFailed.with(message));
+        }
+    }
+
+    /// Whether the other voters run, and can form a majority without this one.
+    fn may_damage_voter(&self, id: NodeId) -> bool {
+        let (topology, machine) = (self.topology, &self.machines[id]);
+        let mut others = topology.controllers().filter(|other| *other != id);
+        let is_tolerated = topology.is_controller(id)
+            && topology.controllers().count() >= 3
+            && !topology.is_changing
+            && !self.faults.has_wiped_voter
+            && self.faults.damaged_voter.is_none();
+        let has_other_fault = machine.pending_crash.is_some() || machine.storage.fault().is_some();
+        is_tolerated
+            && !has_other_fault
+            && self.clients.has_workload
+            && others.all(|other| self.machines[other].process.is_some())
+    }
+}
+
+impl Change {
+    fn apply(self, disk: &MemDisk, path: &str, rng: &mut Rng) {
+        let mut bytes = disk.get(path).expect("a listed file");
+        let at = rng.below(bytes.len() as u64) as usize;
+        match self {
+            Self::Bit => bytes[at] ^= 1 << rng.below(8),
+            Self::HeaderBit => {
+                let sizes = ottla_protocol::records::batches(&bytes).flatten().map(|it| it.size());
+                let starts = sizes.scan(0, |end, size| Some(std::mem::replace(end, *end + size)));
+                let start = starts.take_while(|start| *start <= at).last().unwrap_or(0);
+                let at = (start + rng.below(16) as usize).min(bytes.len() - 1);
+                bytes[at] ^= 1 << rng.below(8);
+            }
+            Self::Zeroed => bytes[at..].iter_mut().take(512).for_each(|byte| *byte = 0),
+            Self::Shortened => bytes.truncate(at),
+            Self::Deleted => return disk.remove_file(Path::new(path)).expect("a working disk"),
+        }
+        disk.put(path, &bytes);
+    }
+}
