@@ -146,15 +146,15 @@ def test_a_node_that_missed_a_recovery_accepts_the_loss():
         assert "missed" in site.run("ottla log dump --records /var/lib/ottla/orders-0/*.log", on=3)
 
 
-def test_a_corrupt_replica_is_replaced():
+def test_a_corrupt_replica_heals_and_can_also_be_replaced():
     with running() as site:
         site.write_records()
         segment = site.home(2) / "data" / "orders-0" / f"{0:020}.log"
+        original = segment.read_bytes()
         with segment.open("r+b") as file:
             file.seek(70)
             file.write(b"X")
-        assert "is corrupt" in site.run(f"ottla log dump {segment}", status=1)
-        until("the scrub finds the batch", lambda: "corrupt-batch" in site.health(), 60)
+        until("the batch is repaired", lambda: segment.read_bytes() == original, 60)
         site.run(site.block(RECOVERY, "Corrupt log"), on=2)
         site.verify(RECORDS)
         assert "three" in site.run(f"ottla log dump --records {segment}")
