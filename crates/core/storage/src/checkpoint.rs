@@ -25,9 +25,9 @@ pub const CLEANER: &str = "cleaner-offset-checkpoint";
 /// topic can have this name, so Kafka and earlier releases ignore the entry, and drop it when they write the file.
 pub const OWN_ROLLS: &str = "ottla:own-rolls";
 
-/// The topic of an entry in [`LOG_START`] that holds the checksum of the other entries. Like [`OWN_ROLLS`], it is gone once
-/// Kafka or an earlier release has written the file.
-const CHECKSUM: &str = "ottla:checksum";
+/// Each entry of [`LOG_START`] has a second one with its checksum, whose topic has this prefix. Like [`OWN_ROLLS`], those are
+/// gone once Kafka or an earlier release has written the file.
+const CHECKSUM_PREFIX: &str = "ottla:crc:";
 
 /// Offsets by topic and partition.
 pub type Offsets = BTreeMap<(String, PartitionIndex), Offset>;
@@ -40,8 +40,8 @@ pub struct Checkpoint {
     /// A warning for the caller to log if the file is corrupt. A corrupt file is treated as
     /// missing, which causes extra recovery, replication or compaction work.
     pub damage: Option<String>,
-    /// Whether the entries contradict their checksum, so that any of them may be wrong.
-    pub has_wrong_checksum: bool,
+    /// The entries that contradict their checksums. They are not among `offsets`.
+    pub corrupt: Offsets,
 }
 
 /// An error in the text of a checkpoint file.
@@ -89,13 +89,7 @@ pub fn read(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Checkpoint, DirsE
         Err(error) => return Err(error),
     };
     Ok(match parsed {
-        Ok(mut offsets) => {
-            let stored = offsets.remove(&(CHECKSUM.to_owned(), PartitionIndex(0)));
-            let entries =
-                offsets.iter().map(|((topic, index), offset)| (topic.as_str(), *index, *offset));
-            let has_wrong_checksum = stored.is_some_and(|stored| stored != checksum(entries));
-            Checkpoint { offsets, damage: None, has_wrong_checksum }
-        }
+        Ok(entries) => verify(entries),
         Err(what) => {
             let damage = format!("ignoring the corrupt file {}: {what}", path.display());
             Checkpoint { damage: Some(damage), ..Checkpoint::default() }
@@ -113,20 +107,35 @@ pub fn write<'a>(
     name: &str,
     offsets: impl IntoIterator<Item = (&'a str, PartitionIndex, Offset)>,
 ) -> Result<(), DirsError> {
-    let mut entries = Vec::from_iter(offsets);
+    let entries = Vec::from_iter(offsets);
     // A wrong log start offset would delete records, on the followers too.
-    if name == LOG_START && !entries.is_empty() {
-        entries.push((CHECKSUM, PartitionIndex(0), checksum(entries.iter().copied())));
-    }
-    files::replace(disk, &dir.join(name), render(entries).as_bytes())
+    let protected = entries.iter().filter(|_| name == LOG_START);
+    let checksums = Vec::from_iter(
+        protected.map(|&(topic, index, offset)| (checksum_key(topic), index, checksum(offset))),
+    );
+    let checksums =
+        checksums.iter().map(|(key, index, checksum)| (key.as_str(), *index, *checksum));
+    let text = render(entries.iter().copied().chain(checksums));
+    files::replace(disk, &dir.join(name), text.as_bytes())
 }
 
-/// The order of the entries does not matter. Of two for the same partition, the later one counts, as in [`parse`].
-fn checksum<'a>(entries: impl Iterator<Item = (&'a str, PartitionIndex, Offset)>) -> Offset {
-    let sorted =
-        BTreeMap::from_iter(entries.map(|(topic, index, offset)| ((topic, index), offset)));
-    let text = render(sorted.into_iter().map(|((topic, index), offset)| (topic, index, offset)));
-    Offset(ottla_protocol::crc32c(text.as_bytes()).into())
+/// Compares the entries with their checksums, if the file has any.
+fn verify(entries: Offsets) -> Checkpoint {
+    let (checksums, offsets): (Offsets, Offsets) =
+        entries.into_iter().partition(|((topic, _), _)| topic.starts_with(CHECKSUM_PREFIX));
+    let (offsets, corrupt) = offsets.into_iter().partition(|((topic, index), offset)| {
+        checksums.is_empty()
+            || checksums.get(&(checksum_key(topic), *index)) == Some(&checksum(*offset))
+    });
+    Checkpoint { offsets, damage: None, corrupt }
+}
+
+fn checksum_key(topic: &str) -> String {
+    format!("{CHECKSUM_PREFIX}{topic}")
+}
+
+fn checksum(offset: Offset) -> Offset {
+    Offset(ottla_protocol::crc32c(&offset.0.to_be_bytes()).into())
 }
 
 /// Parses an offset checkpoint. An empty file has no entries.

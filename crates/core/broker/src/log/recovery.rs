@@ -142,12 +142,13 @@ pub(super) fn read_all(
 fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryState, DirsError> {
     let read = |name| -> Result<checkpoint::Offsets, DirsError> {
         let mut found = checkpoint::read(disk, &directory.path, name)?;
-        if found.has_wrong_checksum {
+        for ((topic, index), entry) in found.corrupt {
+            let log = directory.path.join(log_dir_name(&topic, index));
+            let start = first_epoch_start(disk, &log).unwrap_or(Offset::ZERO).min(entry);
             tracing::warn!(
-                "{} has a wrong checksum, so the leader epochs decide where the logs start",
-                directory.path.join(name).display()
+                "the offset {entry} of {topic}-{index} in {name} has a wrong checksum; using {start}"
             );
-            lower_log_starts(disk, &directory.path, &mut found.offsets);
+            found.offsets.insert((topic, index), start);
         }
         if let Some(damage) = found.damage {
             tracing::warn!("{damage}");
@@ -170,23 +171,6 @@ fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryStat
         high_watermarks: Mutex::new(read(checkpoint::HIGH_WATERMARK)?),
         clean: CleanShutdown::read(disk, &directory.path)?.is_some().into(),
     })
-}
-
-/// Lowers each log start offset of a corrupt checkpoint to what the log's leader epochs confirm.
-fn lower_log_starts(disk: &dyn Disk, directory: &Path, starts: &mut checkpoint::Offsets) {
-    let (mut unconfirmed, mut has_found_cause) = (Vec::new(), false);
-    for ((topic, index), start) in starts {
-        match first_epoch_start(disk, &directory.join(log_dir_name(topic, *index))) {
-            Some(confirmed) => {
-                has_found_cause |= confirmed < *start;
-                *start = confirmed.min(*start);
-            }
-            None => unconfirmed.push(start),
-        }
-    }
-    if !has_found_cause {
-        unconfirmed.into_iter().for_each(|start| *start = Offset::ZERO);
-    }
 }
 
 /// Returns the log start offset at the last write of a log's leader epoch checkpoint.

@@ -18,7 +18,7 @@ pub struct RepairStep {
     partition: Arc<Partition>,
     offset: Offset,
     /// `None` before the examination.
-    answered: Option<Box<(Inquiry, Peer, Answer)>>,
+    answered: Option<(Box<Inquiry>, Peer, Box<Answer>)>,
 }
 
 /// The damage, and what the peers have said about it so far.
@@ -33,7 +33,7 @@ struct Inquiry {
 
 /// What follows a step.
 enum Next {
-    Ask(Inquiry),
+    Ask(Box<Inquiry>),
     End(Outcome),
 }
 
@@ -64,7 +64,7 @@ impl ReplicaManager {
         let RepairStep { partition, offset, answered } = step;
         let next = match answered {
             None => self.examine(&partition, offset),
-            Some(answered) => self.compare(&partition, *answered),
+            Some((inquiry, peer, answer)) => self.compare(&partition, inquiry, peer, *answer),
         };
         let outcome = match next {
             Ok(Next::Ask(mut inquiry)) => match inquiry.unasked.pop() {
@@ -75,12 +75,14 @@ impl ReplicaManager {
             Err(failure) => Err(failure),
         };
         let outcome = outcome.unwrap_or_else(|failure| failure.into_outcome(&partition));
-        let failure =
-            if let Outcome::Failed(failure) = &outcome { failure.clone() } else { String::new() };
         let (name, now) = (&partition.name, self.runtime.monotonic());
-        if self.repairs.on_outcome(((name.topic_id, name.index), offset), outcome, now) {
+        let place = ((name.topic_id, name.index), offset);
+        if let Outcome::Failed(failure) = &outcome
+            && !self.repairs.has_failed(place)
+        {
             tracing::error!("failed to repair {name}, and will try again: {failure}");
         }
+        self.repairs.on_outcome(place, outcome, now);
         self.runtime.schedule(now);
     }
 
@@ -89,14 +91,14 @@ impl ReplicaManager {
         peer: Peer,
         partition: Arc<Partition>,
         offset: Offset,
-        inquiry: Inquiry,
+        inquiry: Box<Inquiry>,
     ) {
         self.ask(
             peer,
             &partition.name.clone(),
             inquiry.site.first_needed(),
             move |this, answer| {
-                let answered = Some(Box::new((inquiry, peer, answer)));
+                let answered = Some((inquiry, peer, Box::new(answer)));
                 this.runtime.submit(ReplicationJob::Repair(RepairStep {
                     partition,
                     offset,
@@ -119,13 +121,15 @@ impl ReplicaManager {
             return Ok(Next::End(Outcome::Changed));
         }
         let unasked = self.peers_of(&partition.name);
-        Ok(Next::Ask(Inquiry { site, unasked, reasons: Vec::new(), is_contested: false }))
+        Ok(Next::Ask(Box::new(Inquiry { site, unasked, reasons: Vec::new(), is_contested: false })))
     }
 
     fn compare(
         &self,
         partition: &Arc<Partition>,
-        (mut inquiry, peer, answer): (Inquiry, Peer, Answer),
+        mut inquiry: Box<Inquiry>,
+        peer: Peer,
+        answer: Answer,
     ) -> Result<Next, Failure> {
         let site = &inquiry.site;
         let (reason, is_contested) = match answer {
@@ -140,7 +144,10 @@ impl ReplicaManager {
                 Plan::Mismatch => ("has batches that do not fit".to_owned(), true),
             },
             Answer::OutOfRange => ("lacks that offset".to_owned(), false),
-            Answer::Unknown(reason) => (reason, peer.is_complete),
+            // A new replica may wait for this very place.
+            Answer::Empty => ("returned no records".to_owned(), peer.is_complete),
+            // A replica outside the ISR still has the old segments.
+            Answer::Unknown(reason) => (reason, true),
         };
         inquiry.reasons.push(format!("broker {} {reason}", peer.id));
         inquiry.is_contested |= is_contested;

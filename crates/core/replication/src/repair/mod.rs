@@ -101,13 +101,15 @@ impl Repairs {
         replicas
     }
 
-    /// Records the outcome of an attempt. Returns whether it is the first failure there.
-    fn on_outcome(&self, place: Place, outcome: Outcome, now: Monotonic) -> bool {
+    fn has_failed(&self, place: Place) -> bool {
+        self.0.lock().suspects.get(&place).is_some_and(|suspect| suspect.failure.is_some())
+    }
+
+    fn on_outcome(&self, place: Place, outcome: Outcome, now: Monotonic) {
         let mut state = self.0.lock();
         let mut suspect = state.suspects.remove(&place).unwrap_or_default();
-        let is_first_failure = matches!(outcome, Outcome::Failed(_)) && suspect.failure.is_none();
         match outcome {
-            Outcome::Intact => return false,
+            Outcome::Intact => return,
             Outcome::Repaired { bytes, next } => {
                 state.count += 1;
                 state.repaired.push(place.0);
@@ -117,7 +119,7 @@ impl Repairs {
                     .suspects
                     .entry((place.0, next))
                     .or_insert(Suspect { due, ..Suspect::default() });
-                return false;
+                return;
             }
             Outcome::Changed => suspect.due = Some(now.plus(DELAY_MIN)),
             Outcome::Failed(failure) => {
@@ -127,7 +129,6 @@ impl Repairs {
             }
         }
         state.suspects.insert(place, suspect);
-        is_first_failure
     }
 }
 

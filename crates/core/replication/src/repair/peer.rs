@@ -35,6 +35,8 @@ pub(super) enum Answer {
     Batches(PartitionData),
     /// Its log does not include the offset.
     OutOfRange,
+    /// It has no committed records from the offset on, or could not read them in time.
+    Empty,
     /// Why it has given no usable answer.
     Unknown(String),
 }
@@ -46,9 +48,7 @@ impl Answer {
             return Self::Unknown("did not answer".to_owned());
         };
         match ErrorCode::from_code(data.error_code).unwrap_or(ErrorCode::UnknownServerError) {
-            ErrorCode::None if records(&data).is_empty() => {
-                Self::Unknown("returned no records".to_owned())
-            }
+            ErrorCode::None if records(&data).is_empty() => Self::Empty,
             ErrorCode::None => Self::Batches(data),
             ErrorCode::OffsetOutOfRange => Self::OutOfRange,
             error => Self::Unknown(format!("answered with {error}")),

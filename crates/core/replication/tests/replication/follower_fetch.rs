@@ -189,7 +189,7 @@ impl Follower {
     fn run(&self, job: ReplicationJob) {
         match job {
             ReplicationJob::Replicate(fetched) => self.manager.replicate(fetched),
-            ReplicationJob::Truncate(_) => self.manager.run(job),
+            ReplicationJob::Truncate(_) | ReplicationJob::Repair(_) => self.manager.run(job),
             ReplicationJob::Flush(partition) => {
                 let work = partition.flush_work().unwrap();
                 partition.flushed(work.run().map(|()| work.covers), self.deps.runtime.now());

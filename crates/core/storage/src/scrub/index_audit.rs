@@ -132,7 +132,9 @@ impl Files {
     fn read(loc: &LogLocation, extent: Extent, txn_len: u32) -> Self {
         let times = read(loc, extent.base, ext::TIME_INDEX, u64::MAX).map(|bytes| {
             let entries = bytes
-                .chunks_exact(TimeEntry::SIZE as usize)
+                .as_chunks::<{ TimeEntry::SIZE as usize }>()
+                .0
+                .iter()
                 .filter_map(|it| TimeEntry::decode(it, extent.base));
             // The active segment may have grown meanwhile.
             entries.filter(|time| !extent.is_active || time.offset < extent.end).collect()

@@ -277,7 +277,9 @@ impl<'a> Walk<'a> {
         let is_large_read =
             self.bytes == 0 && self.want.bytes.min(extent.size - position) > INLINE_BYTES_MAX;
         let exceeds_limit = self.bytes + u64::from(entry.size) > 2 * u64::from(INLINE_BYTES_MAX);
-        entry.last_offset >= self.want.from && (is_large_read || exceeds_limit)
+        // A job would find nothing to trust in a batch that the reader may not see, and would be repeated.
+        let is_hidden = self.bytes == 0 && entry.base_offset >= self.want.upper_bound;
+        entry.last_offset >= self.want.from && !is_hidden && (is_large_read || exceeds_limit)
     }
 
     fn end_spans_at(&mut self, end: Boundary) {

@@ -177,7 +177,9 @@ fn a_long_run_of_uncached_empty_batches_takes_few_loads() {
     let mut loads = 0;
     let slice = loop {
         match log.cached_reader().read_for_consumer(Offset(0), 1, Offset(20_001), true) {
-            Err(ReadError::Storage(StorageError::Cold(cold))) => cold.fetch().unwrap(),
+            Err(ReadError::Storage(StorageError::Cold(cold))) => {
+                assert!(cold.fetch().unwrap().is_none())
+            }
             result => break result.unwrap(),
         }
         loads += 1;

@@ -314,7 +314,7 @@ fn a_corrupt_checkpoint_is_reported_and_ignored() {
     ] {
         let disk = MemDisk::new();
         disk.put("/a/recovery-point-offset-checkpoint", text.as_bytes());
-        let Checkpoint { offsets, damage } =
+        let Checkpoint { offsets, damage, .. } =
             checkpoint::read(&disk, Path::new("/a"), RECOVERY_POINT).unwrap();
         assert!(offsets.is_empty(), "{text:?}");
         let damage = damage.unwrap_or_else(|| panic!("{text:?} passed"));
@@ -543,4 +543,16 @@ fn version_0_directories_open_once_the_broker_has_migrated_from_zookeeper() {
     let rewritten =
         format!("#\nbroker.id=1\ndirectory.id={}\ncluster.id={CLUSTER}\nversion=0\n", id(99));
     assert_eq!(disk.get("/a/meta.properties").unwrap(), rewritten.as_bytes());
+}
+
+#[test]
+fn a_changed_log_start_offset_is_told_from_the_other_entries() {
+    let (disk, path) = (MemDisk::with_dirs(&["/a"]), "/a/log-start-offset-checkpoint");
+    let entries = [("a", PartitionIndex(0), Offset(11)), ("b", PartitionIndex(0), Offset(22))];
+    checkpoint::write(&disk, Path::new("/a"), checkpoint::LOG_START, entries).unwrap();
+    let text = String::from_utf8(disk.get(path).unwrap()).unwrap();
+    disk.put(path, text.replace("\na 0 11\n", "\na 0 51\n").as_bytes());
+    let found = checkpoint::read(&disk, Path::new("/a"), checkpoint::LOG_START).unwrap();
+    assert_eq!(Vec::from_iter(found.offsets.into_values()), [Offset(22)]);
+    assert_eq!(Vec::from_iter(found.corrupt.into_values()), [Offset(51)]);
 }

@@ -33,3 +33,4 @@ mod scrub;
 mod segment_limits;
 mod trimmed_reads;
 mod txn_index;
+mod verified_reads;

@@ -86,6 +86,11 @@ impl Simulation {
                 self.model.violate(ViolationKind::RecordCorrupt.with(issue.message));
             }
         }
+        if self.model.archive.counts.damaged_disks == 0 && process.broker.repair_count() > 0 {
+            self.model.violate(
+                ViolationKind::RecordCorrupt.with(format!("{id} has repaired an undamaged log")),
+            );
+        }
         if process.job_queues.get(&key).is_some_and(|queue| !queue.is_empty()) {
             self.run_soon(id, Task::Job(key));
         }

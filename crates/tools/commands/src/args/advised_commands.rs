@@ -38,7 +38,9 @@ fn every_advised_command_exists_with_its_options() {
     let mut root = Args::command();
     root.build();
     let advice = Regex::new(r#"(?:`ottla|\{OTTLA\}) ([a-z][^`"]*)"#).unwrap();
-    let found = Vec::from_iter(advice.captures_iter(&code).map(|it| it.unwrap()[1].to_owned()));
+    let found = Vec::from_iter(
+        advice.captures_iter(&code).map(|it| it.unwrap().get(1).unwrap().as_str().to_owned()),
+    );
     assert!(found.len() > 200, "the search found only {} commands", found.len());
     for line in found.iter().filter(|line| !line.starts_with("kafka-")) {
         let mut words = line.split([' ', '{']).peekable();

@@ -60,7 +60,8 @@ impl ApiHandler for Fetch {
         match replica_id {
             0.. => follower::handle(ctx, &request, BrokerId(replica_id)),
             DEBUGGING_REPLICA_ID
-                if ctx.authorize_quietly(Operation::ClusterAction, Resource::Cluster) =>
+                if isolation == Isolation::Uncommitted
+                    && ctx.authorize_quietly(Operation::ClusterAction, Resource::Cluster) =>
             {
                 consumer::handle(ctx, &request, Isolation::Stored)
             }

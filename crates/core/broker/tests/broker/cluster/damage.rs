@@ -30,7 +30,7 @@ impl Cluster {
         disk.tree().into_iter().filter(is_segment).map(with_content).collect()
     }
 
-    fn stored(&self, id: i32) -> Vec<u8> {
+    fn log_bytes(&self, id: i32) -> Vec<u8> {
         self.segments(id).into_iter().flat_map(|(_, bytes)| bytes).collect()
     }
 
@@ -70,7 +70,7 @@ impl Cluster {
 #[test]
 fn replicas_with_a_wrong_bit_in_different_places_serve_the_original_and_heal() {
     let mut cluster = start(&BROKERS);
-    let original = cluster.stored(2);
+    let original = cluster.log_bytes(2);
     for seed in 0..12 {
         let mut rng = Rng::new(seed);
         for (at, id) in BROKERS.into_iter().enumerate() {
@@ -83,7 +83,7 @@ fn replicas_with_a_wrong_bit_in_different_places_serve_the_original_and_heal() {
         }
         for id in BROKERS {
             assert!(cluster.consume_from(id) == (original.clone(), 0), "seed {seed}, broker {id}");
-            assert!(cluster.stored(id) == original, "seed {seed}, broker {id}");
+            assert!(cluster.log_bytes(id) == original, "seed {seed}, broker {id}");
         }
         cluster.run_for(31_000);
     }
@@ -95,7 +95,7 @@ fn replicas_with_a_wrong_bit_in_different_places_serve_the_original_and_heal() {
 #[test]
 fn the_records_of_a_shortened_or_deleted_segment_return() {
     let mut cluster = start(&BROKERS);
-    let original = cluster.stored(2);
+    let original = cluster.log_bytes(2);
     cluster.node(3).broker.shut_down();
     cluster.kill(3);
     cluster.change_segment(3, 2, |bytes| bytes.truncate(bytes.len() / 3));
@@ -105,7 +105,7 @@ fn the_records_of_a_shortened_or_deleted_segment_return() {
     cluster.until(|cluster| cluster.isr("t").len() == 3, "in sync");
 
     assert!(cluster.consume_from(3) == (original.clone(), 0));
-    assert!(cluster.stored(3) == original);
+    assert!(cluster.log_bytes(3) == original);
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn without_an_intact_copy_consumers_get_the_intact_prefix_and_then_an_error() {
 
         cluster.change_segment(*replicas.last().unwrap(), 1, |bytes| bytes[100] ^= 1);
         cluster.run_for(20_000);
-        assert!(cluster.consume_from(2) == (cluster.stored(2), 0), "{replicas:?}");
+        assert!(cluster.consume_from(2) == (cluster.log_bytes(2), 0), "{replicas:?}");
         assert_eq!(cluster.issues(2, "corrupt-batch"), [""; 0]);
     }
 }
@@ -139,5 +139,26 @@ fn a_leader_that_cannot_repair_its_log_yields_to_an_intact_replica() {
 
     cluster.broken = |_| false;
     cluster.run_for(10_000);
-    assert!(cluster.stored(2) == cluster.stored(3));
+    assert!(cluster.log_bytes(2) == cluster.log_bytes(3));
+}
+
+#[test]
+fn a_gap_is_not_skipped_while_a_replica_outside_the_isr_may_have_its_records() {
+    let mut cluster = start(&[2, 3]);
+    let original = cluster.log_bytes(2);
+    cluster.kill(3);
+    cluster.until(|cluster| cluster.isr("t") == [2], "without the follower");
+    cluster.node(2).broker.shut_down();
+    cluster.kill(2);
+    let is_first_segment = |path: &String| path.starts_with(&format!("/data/t-0/{:020}.", 0));
+    for path in cluster.disks[1].tree().into_iter().filter(is_first_segment) {
+        cluster.disks[1].remove_file(Path::new(&path)).unwrap();
+    }
+    cluster.start_node(2);
+    cluster.until(|cluster| cluster.leader("t") == 2, "led");
+    assert_eq!(cluster.consume_from(2), (Vec::new(), ErrorCode::KafkaStorageError.code()));
+
+    cluster.start_node(3);
+    cluster.run_for(15_000);
+    assert!(cluster.log_bytes(2) == original && cluster.log_bytes(3) == original);
 }
