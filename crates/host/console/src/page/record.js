@@ -105,12 +105,12 @@ const time = (record) => record.timestamp_text ?? moment(record.timestamp);
 function details(place, record, search, isWhole) {
   const options = `--partition ${record.partition} --from ${record.offset} --count 1`
     + (search.query.isolation === "uncommitted" ? " --read-uncommitted" : "");
-  const line = command(`topic consume ${search.topic.startsWith("-") ? `${options} -- ${search.topic}` : `${search.topic} ${options}`}`);
+  const consume = command(`topic consume ${search.topic.startsWith("-") ? `${options} -- ${search.topic}` : `${search.topic} ${options}`}`);
   const copied = h("code", { role: "status" });
   // Also show the command: browsers offer no clipboard to a remote page without TLS.
   const copy = () => {
-    fill(copied, line);
-    navigator.clipboard?.writeText(line).catch(() => {});
+    fill(copied, consume);
+    navigator.clipboard?.writeText(consume).catch(() => {});
   };
   const parts = [record.key, record.value, ...record.headers.flatMap((/** @type {any} */ row) => [row.key, row.value])];
   const showWhole = () => search.whole(record)
@@ -132,7 +132,7 @@ function details(place, record, search, isWhole) {
   h("div", { class: "bar" },
     record.too_large_until == null && record.transaction == null && h("button", { click: resend }, "Produce again…"),
     isTruncated && h("button", { click: showWhole }, "Show up to 4 MiB"),
-    h("button", { title: command, click: copy }, "Copy consume command"), originalLink(record), copied));
+    h("button", { title: consume, click: copy }, "Copy consume command"), originalLink(record), copied));
 }
 
 /** The column headings above the rows. */
