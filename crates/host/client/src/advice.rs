@@ -8,10 +8,10 @@ use crate::text::shell_word;
 
 const NAME: &str = "ottla";
 
-/// The commands that connect to a cluster. The others work on local files, and take no selection.
-pub const CLUSTER_COMMANDS: [&str; 14] = [
+/// The commands that connect to a cluster. The others work on local files or one node's admin endpoint, and take no selection.
+pub const CLUSTER_COMMANDS: [&str; 13] = [
     "acl", "cluster", "config", "doctor", "group", "migrate", "mirror", "quota", "remote",
-    "schema", "top", "topic", "txn", "user",
+    "schema", "topic", "txn", "user",
 ];
 
 /// The options that select this process's cluster.
@@ -108,10 +108,10 @@ mod tests {
     #[test]
     fn only_commands_for_a_cluster_get_the_selection() {
         let text =
-            "run `ottla top`, `ottla storage recover`, `ottla -b x:1 top` or `ottla topic list`";
+            "run `ottla top`, `ottla storage recover`, `ottla -b x:1 doctor` or `ottla topic list`";
         assert_eq!(
             with_start(text, "ottla --profile p"),
-            "run `ottla --profile p top`, `ottla storage recover`, `ottla -b x:1 top` or \
+            "run `ottla top`, `ottla storage recover`, `ottla -b x:1 doctor` or \
              `ottla --profile p topic list`"
         );
     }

@@ -241,6 +241,7 @@ const OF_NODE: &[(&str, &str, &str)] = &[
     ("ottla.log.background.flush.ms", "45", "the flusher, once a second"),
     ("ottla.log.scrub.bytes.per.second", "1000", "the scrubber, at each step"),
     ("ottla.log.scrub.interval.ms", "1000", "the scrubber, between passes"),
+    ("ottla.log.verify.reads", "false", "each read of old batches"),
 ];
 
 /// Settings of the active controller, which `metadata/tests/metadata/healing.rs` changes while it runs.

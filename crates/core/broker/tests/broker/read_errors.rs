@@ -55,6 +55,13 @@ fn unsent_slice(node: &Node) -> LogSlice {
     slice.unwrap()
 }
 
+/// Breaks a sector between the verification of a response and its sending.
+fn break_while_sending(disk: &MemDisk, node: &Node) {
+    let slice = unsent_slice(node);
+    disk.break_sector(SEGMENT, BAD_SECTOR);
+    slice.read().unwrap_err();
+}
+
 /// Returns the error code and the number of whole batches of each partition.
 fn fetched(node: &Node, request: FetchRequest) -> Vec<(ErrorCode, usize)> {
     let mut client = node.connect();
@@ -79,8 +86,7 @@ fn issues(node: &Node) -> Vec<String> {
 fn a_bad_sector_fails_only_the_fetches_of_its_batch_until_it_is_readable_again() {
     use ErrorCode::{KafkaStorageError, None as Success};
     let (disk, node) = restarted();
-    disk.break_sector(SEGMENT, BAD_SECTOR);
-    unsent_slice(&node).read().unwrap_err();
+    break_while_sending(&disk, &node);
     assert_eq!(fetched(&node, fetch(&[0])), [(Success, 3)]);
     assert_eq!(fetched(&node, fetch(&[3, 0])), [(KafkaStorageError, 0), (Success, 10)]);
     assert_eq!(fetched(&node, fetch(&[4])), [(Success, 6)]);
@@ -95,10 +101,18 @@ fn a_bad_sector_fails_only_the_fetches_of_its_batch_until_it_is_readable_again()
 }
 
 #[test]
-fn a_fetch_of_only_unreadable_records_waits_so_that_the_consumer_does_not_spin() {
+fn a_verification_that_finds_a_bad_sector_serves_the_batches_before_it() {
     let (disk, node) = restarted();
     disk.break_sector(SEGMENT, BAD_SECTOR);
-    unsent_slice(&node).read().unwrap_err();
+    assert_eq!(fetched(&node, fetch(&[0])), [(ErrorCode::None, 3)]);
+    assert_eq!(fetched(&node, fetch(&[3])), [(ErrorCode::KafkaStorageError, 0)]);
+    assert_eq!((issues(&node).len(), node.world.gave_up()), (1, None));
+}
+
+#[test]
+fn a_fetch_of_only_unreadable_records_waits_so_that_the_consumer_does_not_spin() {
+    let (disk, node) = restarted();
+    break_while_sending(&disk, &node);
     let mut client = node.connect();
     client.ask(&node, 11, &FetchRequest { min_bytes: 1, ..fetch(&[3]) });
     client.settle(&node);
@@ -108,8 +122,7 @@ fn a_fetch_of_only_unreadable_records_waits_so_that_the_consumer_does_not_spin()
 #[test]
 fn kafkajs_gets_the_error_only_in_a_response_without_records() {
     let (disk, node) = restarted();
-    disk.break_sector(SEGMENT, BAD_SECTOR);
-    unsent_slice(&node).read().unwrap_err();
+    break_while_sending(&disk, &node);
     for (offsets, expected) in [([3, 0], &[(1, 0)][..]), ([3, BATCHES], &[(0, 56), (1, 0)])] {
         let request = FetchRequest { max_wait_ms: 0, ..fetch(&offsets) };
         let frame = encode_request(11, 5, Some(&"kafkajs".into()), &request).unwrap().bytes;
@@ -126,6 +139,7 @@ fn kafkajs_gets_the_error_only_in_a_response_without_records() {
 #[test]
 fn a_load_into_the_page_cache_reports_no_bad_sector_that_the_fetch_does_not_need() {
     let (disk, node) = restarted();
+    fetched(&node, fetch(&[0])); // Verifies the batches.
     disk.break_sector(SEGMENT, BAD_SECTOR);
     disk.evict(SEGMENT);
     let mut request = fetch(&[1]);
@@ -138,6 +152,7 @@ fn a_load_into_the_page_cache_reports_no_bad_sector_that_the_fetch_does_not_need
 fn an_unreadable_index_leaves_the_directory_online() {
     let (disk, node) = restarted();
     disk.fail(Fault::on(OpKind::Read).path("/data/t-0/*.index"));
+    fetched(&node, fetch(&[5])); // Verifies the batches.
     let expected = [(ErrorCode::KafkaStorageError, 0), (ErrorCode::None, 10)];
     assert_eq!(fetched(&node, fetch(&[5, 0])), expected);
     assert_eq!((issues(&node).len(), node.world.gave_up()), (1, None));

@@ -159,7 +159,7 @@ fn a_mirror_topic_is_restored_as_an_ordinary_topic_and_prevents_a_move_to_kafka(
     });
 
     let (_, why) = fails(&format!("migrate node 1 --stop false --start false --wait 60s -b {at}"));
-    assert!(why.contains("ottla mirror promote"), "{why}");
+    assert!(why.contains(&format!("ottla -b {at} mirror promote")), "{why}");
     let check = crate::support::ottla(&["migrate", "check", "-b", at]);
     assert!(check.out.contains("mirror topics, such as orders"), "{}", check.out);
 

@@ -229,6 +229,8 @@ fn a_restored_registry_skips_a_million_ids() {
     ok(&format!("storage backup --to {} --data-dir {}", path("node"), path("source")));
 
     let (destination, registry) = start("from-topics");
+    // A registry that starts in the middle of the restore takes it for a rival, for 30 s.
+    assert!(http(&registry, "GET /subjects HTTP/1.1", "", "").ends_with("[]"));
     let report =
         json(&format!("topic restore --from {} -b {}", path("topics"), destination.address));
     assert_eq!(report["skipped_schema_id"], 1_000_002);

@@ -162,3 +162,12 @@ fn a_gap_is_not_skipped_while_a_replica_outside_the_isr_may_have_its_records() {
     cluster.run_for(15_000);
     assert!(cluster.log_bytes(2) == original && cluster.log_bytes(3) == original);
 }
+
+#[test]
+fn an_operator_can_disable_the_verification_to_salvage_a_corrupt_batch() {
+    let mut cluster = start(&[2]);
+    cluster.change_segment(2, 1, |bytes| bytes[100] ^= 1);
+    assert_eq!(cluster.consume_from(2).1, ErrorCode::CorruptMessage.code());
+    cluster.configure((4, "2"), &[("ottla.log.verify.reads", "false")]);
+    assert!(cluster.consume_from(2) == (cluster.log_bytes(2), 0));
+}

@@ -10,6 +10,7 @@ use ottla_protocol::records::{
     BatchBuilder, BatchOptions, BatchView, Compression, EndTxnMarker, Record, WalkLimits, batches,
     records,
 };
+use ottla_replication::partition::{Isolation, Read};
 use ottla_test_node::node::{Client, Node, formatted};
 
 use super::{SETTINGS, call, configure, group_lag, set_offset, start_on};
@@ -94,6 +95,10 @@ impl Worker {
                 .unwrap();
         node.pass(1000);
         set_offset(&node, 0);
+        // The worker's requests do not wait for the verification of old batches.
+        let topic_id = node.broker.image().topic("t").unwrap().id;
+        let read = Read::blocking(Offset(0), Isolation::Uncommitted, 1 << 20);
+        node.broker.partitions.get(topic_id, 0).unwrap().read(&read).unwrap();
         Self { client: node.connect(), node, epoch: 0 }
     }
 
