@@ -439,7 +439,7 @@ mod tests {
     #[test]
     fn an_idle_log_is_small() {
         // 20,000 single-segment partitions must fit into a few tens of megabytes.
-        let bytes = size_of::<Log>() + size_of::<Segment>();
-        assert!(bytes <= 1024, "{bytes} bytes");
+        let bytes = size_of::<Log>() + size_of::<Trusted>() + size_of::<Segment>();
+        assert!(bytes <= 1280, "{bytes} bytes");
     }
 }

@@ -105,7 +105,8 @@ fn a_verification_that_finds_a_bad_sector_serves_the_batches_before_it() {
     let (disk, node) = restarted();
     disk.break_sector(SEGMENT, BAD_SECTOR);
     assert_eq!(fetched(&node, fetch(&[0])), [(ErrorCode::None, 3)]);
-    assert_eq!(fetched(&node, fetch(&[3])), [(ErrorCode::KafkaStorageError, 0)]);
+    let request = FetchRequest { max_wait_ms: 0, ..fetch(&[3]) };
+    assert_eq!(fetched(&node, request), [(ErrorCode::KafkaStorageError, 0)]);
     assert_eq!((issues(&node).len(), node.world.gave_up()), (1, None));
 }
 

@@ -130,7 +130,9 @@ impl IndexAudit {
 
 impl Files {
     fn read(loc: &LogLocation, extent: Extent, txn_len: u32) -> Self {
-        let times = read(loc, extent.base, ext::TIME_INDEX, u64::MAX).map(|bytes| {
+        // An entry is smaller than its batch, so the rest of a preallocated file is padding.
+        let times_max = u64::from(extent.size);
+        let times = read(loc, extent.base, ext::TIME_INDEX, times_max).map(|bytes| {
             let entries = bytes
                 .as_chunks::<{ TimeEntry::SIZE as usize }>()
                 .0

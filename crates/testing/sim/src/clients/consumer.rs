@@ -226,7 +226,7 @@ impl Consumer {
 
     fn fetched(&mut self, cx: &mut Context<'_>, frame: Bytes, in_flight: Fetch) {
         let (waited, wait) = (cx.now - in_flight.sent, in_flight.max_wait_ms);
-        let most = wait as u64 * 1000 + cx.round_trip_max;
+        let most = wait as u64 * 1000 + cx.round_trip_max + cx.verification_max;
         if waited > most && !self.router.is_cluster() {
             cx.model.violate(
                 ViolationKind::InvalidResponse

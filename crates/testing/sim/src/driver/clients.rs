@@ -168,6 +168,7 @@ impl Simulation {
         connection: u64,
         call: impl FnOnce(&mut dyn Client, &mut Context<'_>),
     ) {
+        let verification_max = self.verification_max();
         let entry = &mut self.clients.all[index];
         if entry.needs_history && self.clients.has_lost_history {
             return;
@@ -183,6 +184,7 @@ impl Simulation {
             edge_cases: self.topology.edge_cases,
             load: self.topology.load.as_ref(),
             round_trip_max: self.network.round_trip_max(),
+            verification_max,
             next_connection: &mut self.network.next_connection,
             connection,
             commands: Vec::new(),

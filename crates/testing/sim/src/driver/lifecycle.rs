@@ -156,6 +156,13 @@ impl Simulation {
         self.schedule(at, id, task);
     }
 
+    /// The longest wait of a Fetch for the verification of old batches: for its own job, and for two before it.
+    pub(super) fn verification_max(&self) -> u64 {
+        let was_slow =
+            self.machines.all().iter().any(|it| it.slow_until > self.now.saturating_sub(3 * SLOW));
+        3 * (self.job_delay_max + if was_slow { SLOW } else { 0 })
+    }
+
     /// Carries out the effects that the node's broker has requested: timers, jobs, polls, requests and exit.
     pub(crate) fn apply_effects(&mut self, id: NodeId) {
         self.advance_phase(id);
