@@ -481,7 +481,7 @@ def test_one_partition_is_reset_to_exactly_the_previewed_offsets(node, browser) 
     browser.press("Reset")
     browser.wait_for("Offsets reset.")
     browser.type("topic", "jobs:2" + Keys.ENTER)
-    browser.wait_for("partition jobs-2 does not exist")
+    browser.wait_for("topic jobs has no partition 2")
     with closing(Consumer({"bootstrap.servers": node.address, "group.id": "workers"})) as consumer:
         assert [found.offset for found in consumer.committed([TopicPartition("jobs", n) for n in (0, 1)], 30)] == [0, 3]
 

@@ -45,7 +45,8 @@ def test_the_documented_permissions_suffice(source, destination, new_mirror):
     source.commit("billing", "orders", 12)
     assert commands.report("promote", "orders", *access, "--quiet-ms", 300)["warnings"] == []
     assert destination.offsets("billing", "orders") == {0: 12}
-    assert commands.rows("verify", *access)["orders", 0]["compared"] == 17
+    assert "topics may be missing" in commands.run("verify", *access, code=1).stderr
+    assert commands.rows("verify", "orders", *access)["orders", 0]["compared"] == 17
     assert "secret" not in destination.topics()
     assert acls_of(destination, "reader") == set()
     assert "password-" not in mirror.output()
