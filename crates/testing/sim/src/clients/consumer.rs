@@ -227,7 +227,8 @@ impl Consumer {
     fn fetched(&mut self, cx: &mut Context<'_>, frame: Bytes, in_flight: Fetch) {
         let (waited, wait) = (cx.now - in_flight.sent, in_flight.max_wait_ms);
         let most = wait as u64 * 1000 + cx.round_trip_max + cx.verification_max;
-        if waited > most && !self.router.is_cluster() {
+        let is_late = cx.now > in_flight.sent.max(cx.jobs_stalled_until) + most;
+        if is_late && !self.router.is_cluster() {
             cx.model.violate(
                 ViolationKind::InvalidResponse
                     .with(format!("a Fetch with max_wait_ms={wait} took {waited} us")),

@@ -72,6 +72,8 @@ pub(crate) struct Context<'a> {
     pub(crate) round_trip_max: u64,
     /// How long a broker may take to read old batches. As in Kafka, that adds to a Fetch's `max_wait_ms`.
     pub(crate) verification_max: u64,
+    /// The end of the last fault that has stalled a broker's jobs, and so its reads of old batches.
+    pub(crate) jobs_stalled_until: u64,
     /// Returns the producer fields of the batches on a broker's disk, given the topic and the partition. Only a
     /// checker may use them.
     pub(crate) stored_batches: &'a dyn Fn(BrokerNumber, &str, i32) -> Vec<ProducerFields>,

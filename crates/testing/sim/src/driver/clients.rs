@@ -169,6 +169,8 @@ impl Simulation {
         call: impl FnOnce(&mut dyn Client, &mut Context<'_>),
     ) {
         let verification_max = self.verification_max();
+        let stalls = self.machines.all().iter().map(|machine| machine.stalled_until);
+        let jobs_stalled_until = stalls.max().unwrap_or(0);
         let entry = &mut self.clients.all[index];
         if entry.needs_history && self.clients.has_lost_history {
             return;
@@ -185,6 +187,7 @@ impl Simulation {
             load: self.topology.load.as_ref(),
             round_trip_max: self.network.round_trip_max(),
             verification_max,
+            jobs_stalled_until,
             next_connection: &mut self.network.next_connection,
             connection,
             commands: Vec::new(),
