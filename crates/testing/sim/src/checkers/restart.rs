@@ -162,6 +162,7 @@ fn has_all_partitions(broker: &Broker) -> bool {
 
 /// A synchronous client that bypasses the network and takes no virtual time.
 struct Auditor {
+    broker: Arc<Broker>,
     env: Arc<SimEnv>,
     connection: Connection,
 }
@@ -176,7 +177,7 @@ fn audit(
 ) -> Result<(), String> {
     let connection =
         wire::accept(broker, env, u64::MAX, Address::broker(NODE), ottla_broker::ANONYMOUS);
-    let mut auditor = Auditor { env: Arc::clone(env), connection };
+    let mut auditor = Auditor { broker: Arc::clone(broker), env: Arc::clone(env), connection };
     let metadata = MetadataRequest { topics: None, ..MetadataRequest::default() };
     let metadata = auditor.send(METADATA, &metadata)?;
     let mut found = Vec::new();
@@ -203,7 +204,12 @@ impl Auditor {
         let id = ByteString::from_static("audit");
         let frame = encode_request(version, 1, Some(&id), request).map_err(|e| e.to_string())?;
         self.connection.frame(frame.bytes.slice(4..), self.env.now());
-        let response = self.connection.take_response();
+        let response = self.connection.take_response().or_else(|| {
+            // A job verifies the batches of a large read first.
+            self.env.take_jobs().into_iter().for_each(|job| self.broker.run_job(job));
+            self.connection.poll(self.env.now());
+            self.connection.take_response()
+        });
         let response =
             response.ok_or_else(|| format!("no response to {name} after the restart"))?;
         let frame: Bytes = match wire::flatten(response, false) {

@@ -169,7 +169,9 @@ impl Simulation {
         call: impl FnOnce(&mut dyn Client, &mut Context<'_>),
     ) {
         let verification_max = self.verification_max();
-        let stalls = self.machines.all().iter().map(|machine| machine.stalled_until);
+        let stalls = self.machines.all().iter().flat_map(|machine| {
+            machine.stalled_queues.values().copied().chain([machine.stalled_until])
+        });
         let jobs_stalled_until = stalls.max().unwrap_or(0);
         let entry = &mut self.clients.all[index];
         if entry.needs_history && self.clients.has_lost_history {

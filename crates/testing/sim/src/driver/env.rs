@@ -105,6 +105,11 @@ impl SimEnv {
         let effects = std::mem::take(&mut self.state.lock().effects);
         Effects { store_calls: self.store.take(), ..effects }
     }
+
+    /// Takes the submitted jobs, and leaves the other effects.
+    pub(crate) fn take_jobs(&self) -> Vec<Job> {
+        std::mem::take(&mut self.state.lock().effects.jobs)
+    }
 }
 
 impl Env for SimEnv {
