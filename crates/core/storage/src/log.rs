@@ -66,7 +66,7 @@ pub struct Log {
     /// it.
     pub(crate) pending_truncation: Option<Box<PendingTruncation>>,
     pub(crate) tier: Tier,
-    /// The box keeps the other fields together.
+    /// The recently verified batches.
     pub(crate) trusted: Box<Trusted>,
 }
 

@@ -54,7 +54,7 @@ pub struct RecoveryReport {
     /// Whether the recovery truncated more than the beginning of one batch, which is all that an interrupted
     /// write leaves.
     pub has_truncated_corrupt_data: bool,
-    /// What is wrong with `leader-epoch-checkpoint`. The log may then not know where it diverges from another.
+    /// The error in `leader-epoch-checkpoint`. The log may then not know where it diverges from another.
     pub wrong_epochs: Option<String>,
 }
 

@@ -27,7 +27,7 @@ use crate::error::StorageError;
 use crate::read::LogReader;
 use crate::txn_index::AbortedTxn;
 
-/// What the verification of reads needs from the node.
+/// The clock and the setting for the verification of reads.
 pub trait ReadPolicy: Send + Sync {
     /// The current time.
     fn now(&self) -> Monotonic;
@@ -35,7 +35,7 @@ pub trait ReadPolicy: Send + Sync {
     fn verifies(&self) -> bool;
 }
 
-/// Who reads, which decides what a read must verify.
+/// The kind of reader, which selects the checks of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Audience {
     /// Gets intact batches.
@@ -56,7 +56,7 @@ pub struct Damage {
     pub position: u32,
     /// The offset after the last intact batch.
     pub offset: Offset,
-    /// What is wrong there.
+    /// The kind of damage.
     pub kind: DamageKind,
     /// The description of the evidence.
     pub what: String,
@@ -106,7 +106,7 @@ pub(crate) enum Aborts {
     Derived(Arc<[AbortedTxn]>),
 }
 
-/// What a read may return from one segment.
+/// The batches of one segment that a read may return.
 pub(crate) enum Readable {
     /// Anything, because the read is not verified.
     All,

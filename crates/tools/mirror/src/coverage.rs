@@ -27,7 +27,7 @@ pub struct Coverage {
     pub missing_topics: Vec<MissingTopic>,
     /// Why further topics or groups may be missing.
     pub warnings: Vec<String>,
-    /// Those of the warnings that stop a planned promotion, and fail a verification.
+    /// The warnings that stop a planned promotion, and fail a verification.
     #[serde(skip)]
     pub(crate) losses: Vec<String>,
 }

@@ -25,7 +25,7 @@ use crate::observability::health::{HEALTH_CHECK_INTERVAL_MS, NodeCause};
 const STEP_BYTES_MIN: u64 = 4 << 10;
 const STEP_BYTES_MAX: u64 = 1 << 20;
 
-/// What an operator should know about a damaged replica.
+/// The advice in the health issue of a damaged replica.
 const ADVICE: &str = "The broker serves no damaged record, and repairs it as soon as another replica has an intact copy. \
     Check the disk, and keep the directory; see docs/DISASTER-RECOVERY.md#corrupt-log";
 

@@ -36,7 +36,7 @@ pub(super) struct Place {
     pub(super) position: u64,
 }
 
-/// What the next batch must continue. Offsets have no gaps, and each epoch begins with a LeaderChange record.
+/// The offset and the leader epoch that the next batch must continue. Offsets have no gaps, and each epoch begins with a LeaderChange record.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Chain {
     pub(super) end: Offset,

@@ -31,7 +31,7 @@ struct Inquiry {
     is_contested: bool,
 }
 
-/// What follows a step.
+/// The result of a step: another request to a peer, or the end of the attempt.
 enum Next {
     Ask(Box<Inquiry>),
     End(Outcome),

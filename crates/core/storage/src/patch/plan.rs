@@ -18,7 +18,7 @@ use crate::verify::{DamageKind, contradicting_epoch};
 const BASE_OFFSET_BYTES: usize = 8;
 const CRC_BYTES: usize = 4;
 
-/// What a peer's batches say about a damage site.
+/// The result of comparing a peer's batches with a damage site.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Plan {
     /// These batches belong there.

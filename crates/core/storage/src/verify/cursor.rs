@@ -41,7 +41,7 @@ pub(crate) struct Cursor {
     pub(crate) has_wrong_epochs: bool,
 }
 
-/// What is wrong with a batch.
+/// The reason why a batch fails its verification.
 pub(crate) struct Fault {
     pub(crate) kind: DamageKind,
     pub(crate) what: String,

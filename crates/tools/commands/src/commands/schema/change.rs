@@ -34,9 +34,9 @@ pub(super) struct Change<'a> {
 
 /// The result of a dry run.
 pub(super) struct Preview {
-    /// What the registry would change; `null` for nothing.
+    /// The change that the registry would make; `null` for nothing.
     change: Value,
-    /// What the registry would respond.
+    /// The response that the registry would send.
     pub(super) response: Value,
 }
 
