@@ -38,11 +38,12 @@ test-arm64:     ## links the arm64 binary and runs conformance under qemu-user; 
 ##@ Simulation, fuzzing and mutation tests
 .PHONY: sim sim-mutations sim-coverage fuzz fuzz-short sync-mutations
 
-sim:            ## a hundred thousand seeds of groups, transactions and one broker, and 190 minutes of random clusters; takes hours
+sim:            ## a hundred thousand seeds of groups, transactions and one broker, and 235 minutes of random clusters; takes hours
 	GROUP_SEEDS=100000 $(CARGO) test --release -p ottla-coordinator --test coordinator
 	$(CARGO) run --release -p ottla-sim -- --seeds 0..100000
 	$(CARGO) run --release -p ottla-sim -- --cluster --random --minutes 60
 	$(CARGO) run --release -p ottla-sim -- --busy --random --minutes 60
+	$(CARGO) run --release -p ottla-sim -- --damage --random --minutes 45
 	$(CARGO) run --release -p ottla-sim -- --cluster-3.9 --random --minutes 10
 	$(CARGO) run --release -p ottla-sim -- --tiered --random --minutes 60
 

@@ -155,9 +155,24 @@ def test_a_corrupt_replica_heals_and_can_also_be_replaced():
             file.seek(70)
             file.write(b"X")
         until("the batch is repaired", lambda: segment.read_bytes() == original, 60)
-        site.run(site.block(RECOVERY, "Corrupt log"), on=2)
+        site.run(site.block(RECOVERY, "Diverged replica"), on=2)
         site.verify(RECORDS)
         assert "three" in site.run(f"ottla log dump --records {segment}")
+
+
+def test_a_batch_that_all_replicas_have_lost_can_be_discarded():
+    with running() as site:
+        site.write_records()
+        site.run("ottla topic produce orders lost && ottla topic produce orders later && ottla cluster health --wait")
+        for node in NODES:
+            segment = site.home(node) / "data" / "orders-0" / f"{0:020}.log"
+            position = segment.read_bytes().index(b"lost")
+            with segment.open("r+b") as file:
+                file.seek(position)
+                file.write(b"X")
+        for node in NODES:
+            assert "Discarded offsets" in site.run(site.block(RECOVERY, "Corrupt log"), on=node)
+        site.verify([*RECORDS, "later"])
 
 
 def test_one_machine_recovers_all_nodes_and_an_upgrade_follows():

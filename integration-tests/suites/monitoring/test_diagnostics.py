@@ -168,7 +168,7 @@ def test_a_corrupt_batch_is_named_with_its_remedy():
             file.write(b"X")
         until("the scrub finds the batch", lambda: "corrupt-batch: " in get(broker)[1], 60)
         line = told(broker, f"bills-0 has a corrupt batch in {segment} at position 0", "offsets 0 to 0")
-        assert " group reset GROUP --topic=bills:0 --to offset:1 --execute" in line
+        assert "If no replica has one, see docs/DISASTER-RECOVERY.md#corrupt-log" in line
         assert doctor(broker)[0] == 1, "exit code of the doctor"
         assert "ottla_log_scrub_corrupt_batches 1\n" in get(broker, "/metrics")[1]
     finally:

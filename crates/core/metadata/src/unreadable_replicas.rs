@@ -29,6 +29,8 @@ pub enum Demand {
     Current = 1,
     /// The log does not open, or its truncation does not complete, so no request can succeed.
     Unusable = 2,
+    /// The follower asks to leave the ISR, and to copy the log anew. It reports this only to its leader.
+    NewCopy = 3,
 }
 
 /// One broker's report.
@@ -59,6 +61,7 @@ impl PrivateField for UnreadableReplicas {
             let demand = match demand {
                 0 => Demand::Past,
                 2 => Demand::Unusable,
+                3 => Demand::NewCopy,
                 _ => Demand::Current,
             };
             ((Uuid(id), index), demand)

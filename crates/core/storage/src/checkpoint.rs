@@ -29,6 +29,9 @@ pub const OWN_ROLLS: &str = "ottla:own-rolls";
 /// gone once Kafka or an earlier release has written the file.
 const CHECKSUM_PREFIX: &str = "ottla:crc:";
 
+/// The prefix of the topic in an entry of [`RECOVERY_POINT`] that holds a log's [`gapless_from`](crate::Log::gapless_from).
+pub const GAPLESS_PREFIX: &str = "ottla:gapless:";
+
 /// Offsets by topic and partition.
 pub type Offsets = BTreeMap<(String, PartitionIndex), Offset>;
 
@@ -42,6 +45,8 @@ pub struct Checkpoint {
     pub damage: Option<String>,
     /// The entries that contradict their checksums. They are not among `offsets`.
     pub corrupt: Offsets,
+    /// The entries with the [`GAPLESS_PREFIX`], by their topics' names. They are not among `offsets`.
+    pub gapless: Offsets,
 }
 
 /// An error in the text of a checkpoint file.
@@ -120,14 +125,19 @@ pub fn write<'a>(
 }
 
 /// Compares the entries with their checksums, if the file has any.
-fn verify(entries: Offsets) -> Checkpoint {
+fn verify(mut entries: Offsets) -> Checkpoint {
+    let gapless = entries.extract_if(.., |(topic, _), _| topic.starts_with(GAPLESS_PREFIX));
+    let gapless = Offsets::from_iter(
+        gapless
+            .map(|((topic, index), from)| ((topic.replacen(GAPLESS_PREFIX, "", 1), index), from)),
+    );
     let (checksums, offsets): (Offsets, Offsets) =
         entries.into_iter().partition(|((topic, _), _)| topic.starts_with(CHECKSUM_PREFIX));
     let (offsets, corrupt) = offsets.into_iter().partition(|((topic, index), offset)| {
         checksums.is_empty()
             || checksums.get(&(checksum_key(topic), *index)) == Some(&checksum(*offset))
     });
-    Checkpoint { offsets, damage: None, corrupt }
+    Checkpoint { offsets, damage: None, corrupt, gapless }
 }
 
 fn checksum_key(topic: &str) -> String {

@@ -4,6 +4,7 @@
 //! - [`Log::clean_backlog`], [`CleanWork`]: compaction.
 //! - [`LogReader::verifying`], [`Log::begin_scrub`]: verification of stored batches.
 //! - [`Log::examine`], [`DamageSite`]: their repair with the batches of another replica.
+//! - [`discard`]: the removal of damage of which no intact copy exists.
 //! - [`Log::segment_to_copy`], [`Log::install_remote_state`]: the local side of tiered storage.
 //! - [`dirs`], [`checkpoint`]: log directories and their checkpoint files.
 //! - [`inspect`]: decoding of indexes and producer snapshots, for tools.
@@ -15,6 +16,7 @@ mod clean;
 mod cold;
 mod config;
 pub mod dirs;
+pub mod discard;
 pub mod disk;
 mod epochs;
 mod error;
@@ -33,10 +35,12 @@ mod read_end;
 mod recovery;
 mod renames;
 mod repair;
+mod resync;
 mod scan;
 mod scrub;
 mod search;
 mod segment;
+mod set_aside;
 mod since_snapshot;
 mod tail;
 mod tail_cache;

@@ -3,9 +3,11 @@
 //! A patch overwrites only corrupt bytes, or fills the gap behind a segment. It is written in place: reads are verified, so
 //! nobody sees a part of it, and after a crash the rest is found and repaired like any other damage.
 
+mod deleted_prefix;
 mod plan;
+mod unreadable_page;
 
-use std::io::IoSlice;
+use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use ottla_protocol::ids::{Now, Offset};
@@ -19,6 +21,7 @@ use crate::log::Log;
 use crate::read_end::ReadEnd;
 use crate::scan::{SCAN_CHUNK, Scanner, Step};
 use crate::segment::Segment;
+use crate::unreadable::{PAGE_BYTES, UnreadablePage};
 use crate::verify::{Checked, Cursor, Damage, DamageKind, Extent, LogVersion, RangeCheck, Want};
 
 /// How far an examination looks for damage behind its offset.
@@ -36,6 +39,7 @@ pub struct DamageSite {
     log_start: Offset,
     /// Whether every offset should have a record. Only then may a patch change the segment's size.
     is_dense: bool,
+    is_tiered: bool,
     segment_bytes: u32,
     version: LogVersion,
 }
@@ -43,9 +47,10 @@ pub struct DamageSite {
 /// Verified batches that belong at a [`DamageSite`].
 #[derive(Debug, PartialEq, Eq)]
 pub struct Patch {
+    position: u32,
     /// Empty if the batches need a segment of their own first.
     bytes: Vec<u8>,
-    /// The offset after the batches.
+    /// The offset from which further damage may follow.
     end: Offset,
 }
 
@@ -56,7 +61,7 @@ impl Patch {
         self.bytes.len()
     }
 
-    /// The offset after the batches, where further damage may follow.
+    /// The offset from which further damage may follow.
     #[must_use]
     pub const fn end(&self) -> Offset {
         self.end
@@ -69,7 +74,9 @@ impl Log {
     /// # Errors
     /// An I/O error.
     pub fn examine(&self, offset: Offset) -> Result<Option<RangeCheck>, StorageError> {
-        let from = offset.max(self.local_log_start_offset());
+        // Damage among the deleted batches of a segment stops compaction too.
+        let first = self.segments.first().filter(|_| !self.is_tiered()).map(|segment| segment.base);
+        let from = offset.max(first.unwrap_or_else(|| self.local_log_start_offset()));
         let at = self.segment_at(from);
         let Some(segment) = self.segments.get(at).filter(|_| from < self.next_offset) else {
             return Ok(None);
@@ -90,10 +97,18 @@ impl Log {
     /// An I/O error; [`StorageError::Changed`] if the search must be repeated.
     pub fn damage_site(&self, checked: Checked) -> Result<Option<DamageSite>, StorageError> {
         let at = self.current_segment(&checked.version, checked.cursor.extent.base)?;
+        let path = self.loc.path(checked.cursor.extent.base, ext::LOG);
         let damage =
             match checked.error.map_or_else(|| self.check_segment_end(at, &checked.cursor), Err) {
                 Ok(()) => return Ok(None),
                 Err(StorageError::Damaged(damage)) => *damage,
+                Err(StorageError::Unreadable(page)) if page.path == path => Damage {
+                    path,
+                    position: checked.cursor.position,
+                    offset: checked.cursor.expected,
+                    kind: DamageKind::Unreadable(u32::try_from(page.position).unwrap_or(u32::MAX)),
+                    what: page.to_string(),
+                },
                 Err(error) => return Err(error),
             };
         let extent = self.extent(at)?;
@@ -106,6 +121,7 @@ impl Log {
             epochs: self.epochs_to_verify().clone(),
             log_start: self.log_start,
             is_dense: self.is_dense(),
+            is_tiered: self.is_tiered(),
             segment_bytes: self.settings.topic.segment_bytes,
             version: checked.version,
         }))
@@ -124,10 +140,13 @@ impl Log {
         self.begin_change()?;
         let at = self.current_segment(&site.version, site.extent.base)?;
         self.trusted.on_rewrite();
+        if site.is_unreadable() {
+            return rewrite_page(site, patch);
+        }
         let applied = if patch.bytes.is_empty() {
             self.split_at(at, patch.end, now)
         } else {
-            self.overwrite(at, site, patch)
+            self.overwrite(at, site, patch).and_then(|()| self.replay_repaired(at))
         };
         self.offline_if_fatal(applied)
     }
@@ -138,17 +157,9 @@ impl Log {
         site: &DamageSite,
         patch: &Patch,
     ) -> Result<(), StorageError> {
-        let Damage { path, position, .. } = &site.damage;
-        // Retention takes the modification time for records without timestamps.
-        let modified = site.file.modified().context("stat", path)?;
-        site.file
-            .write_at(&[IoSlice::new(&patch.bytes)], u64::from(*position))
-            .context("write", path)?;
-        if let Some(at) = modified.filter(|_| !site.extent.is_active) {
-            let _ = site.file.set_modified(at);
-        }
+        site.write(&patch.bytes, patch.position).context("write", &site.damage.path)?;
         let Some(segment) = self.segments.get_mut(at) else { return Ok(()) };
-        let end = position + patch.bytes.len() as u32; // The plan has bounded it.
+        let end = patch.position + patch.bytes.len() as u32; // The plan has bounded it.
         let has_grown = end > segment.size;
         segment.size = segment.size.max(end);
         segment.read_end = ReadEnd::new();
@@ -213,7 +224,48 @@ impl Log {
     }
 }
 
+/// Writes the patch of an unreadable page. A failure leaves the page as it was, so it takes no directory offline.
+fn rewrite_page(site: &DamageSite, patch: &Patch) -> Result<(), StorageError> {
+    site.write_page(patch).map_err(|error| {
+        let (path, position) = (site.damage.path.clone(), patch.position.into());
+        StorageError::Unreadable(UnreadablePage { path, position, cause: error.to_string() })
+    })
+}
+
 impl DamageSite {
+    fn write(&self, bytes: &[u8], position: u32) -> io::Result<()> {
+        self.keeping_age(|| self.file.write_at(&[IoSlice::new(bytes)], position.into()))
+    }
+
+    /// Writes a whole page, also if the file ends within it.
+    fn write_page(&self, patch: &Patch) -> io::Result<()> {
+        let (len, mut page) = (self.file.len()?, patch.bytes.clone());
+        if len > u64::from(patch.position) + page.len() as u64 {
+            return self.write(&page, patch.position);
+        }
+        page.resize(PAGE_BYTES as usize, 0);
+        self.keeping_age(|| {
+            let written = self.file.write_at(&[IoSlice::new(&page)], patch.position.into());
+            self.file.set_len(len).and(written)
+        })
+    }
+
+    /// Retention takes a closed segment's modification time for records without timestamps.
+    fn keeping_age(&self, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let modified = self.file.modified()?;
+        change()?;
+        if let Some(at) = modified.filter(|_| !self.extent.is_active) {
+            let _ = self.file.set_modified(at);
+        }
+        Ok(())
+    }
+
+    /// Whether the disk fails to read a page there.
+    #[must_use]
+    pub const fn is_unreadable(&self) -> bool {
+        matches!(self.damage.kind, DamageKind::Unreadable(_))
+    }
+
     /// The offset from which a peer's batches are needed.
     #[must_use]
     pub fn first_needed(&self) -> Offset {
@@ -241,11 +293,14 @@ impl DamageSite {
         Ok(false)
     }
 
-    /// Makes a patch durable. Blocks on the disk.
+    /// Makes a patch durable, and reads a rewritten page again. Blocks on the disk.
     ///
     /// # Errors
-    /// An I/O error, after which the directory must go offline.
+    /// [`StorageError::Unreadable`] if the page still fails. After another I/O error, the directory must go offline.
     pub fn sync(&self) -> Result<(), StorageError> {
-        self.file.sync().context("sync", &self.damage.path)
+        self.file.sync().context("sync", &self.damage.path)?;
+        let DamageKind::Unreadable(page) = self.damage.kind else { return Ok(()) };
+        let read = self.file.read_uncached(&mut [0; PAGE_BYTES as usize], page.into());
+        read.map(drop).context("read", &self.damage.path)
     }
 }

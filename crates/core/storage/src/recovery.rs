@@ -1,27 +1,31 @@
 //! Loads a log and recovers it after a crash, like Kafka's `LogLoader`.
 //!
-//! Recovery truncates the log at the first invalid batch that it scans. Valid batches after that
-//! point are preserved in `.corrupt` files.
+//! Recovery truncates the log at the first invalid batch above the recovery point. Valid batches after that
+//! point are preserved in `.corrupt` files. A log that verifies its reads keeps earlier damage for a repair.
 
 mod gaps;
 mod indexes;
 mod invalid_tail;
 mod leftovers;
 mod lost_segments;
+mod reindex;
+mod replay;
 mod txn_indexes;
 mod wrong_epochs;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
+use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_protocol::records::BATCH_HEADER_LEN;
 
 use self::gaps::Gaps;
 use self::invalid_tail::InvalidTail;
-pub(crate) use self::invalid_tail::find_valid_batch;
+pub(crate) use self::reindex::has_raised_base;
+use self::reindex::{Durable, Reindexer, ScanSummary};
+pub(crate) use self::replay::UNREPLAYED;
 use crate::config::{LogSettings, OpenLog};
 use crate::disk::{DirEntry, OpenMode};
 use crate::epochs::{EpochCache, EpochEntry};
@@ -31,12 +35,11 @@ use crate::flush::epoch_path;
 use crate::index_file::{Entry as _, OffsetEntry, TimeEntry};
 use crate::location::{LogDisk, LogLocation, ext, parse_name};
 use crate::log::{Active, Log, Unsynced};
-use crate::producers::{Producers, TxnEnd};
+use crate::producers::Producers;
 use crate::scan::{Defect, Entry, SCAN_CHUNK, SEEK_CHUNK, Scanner, Step};
-use crate::segment::{Indexing, Segment};
-use crate::since_snapshot::SinceSnapshot;
+use crate::segment::Segment;
 use crate::tiered::{REMOTE_START_FILE, parse_start_marker};
-use crate::txn_index;
+use crate::{set_aside, txn_index};
 
 /// A summary of the recovery work that [`Log::open`] did.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -124,11 +127,14 @@ impl Log {
         }
         log.tier.start_markers.clone_from(&files.start_markers);
         log.load_first_copy(&files.first_copies)?;
+        log.trusted.has_replaced_segments = files.has_replaced_segments;
+        log.trusted.unreplayed_from = files.unreplayed_from;
         log.load_epochs(&files, options, &mut recovery)?;
         log.examine_orphans(&mut files, options)?;
         let lineage_start = log.epochs.entries().first().map(|entry| entry.start_offset);
         if files.segments.is_empty() {
             log.create_first(&files, options)?;
+            log.trusted.gapless_from = log.log_start;
             // A nonzero log start offset is recorded only in the new segment's file name, so the
             // caller must make that file durable.
             recovery.must_sync = log.log_start > Offset::ZERO;
@@ -152,7 +158,7 @@ impl Log {
             // All remaining records are below the log start offset, so restart the log there.
             log.truncate_fully_and_start_at(log.log_start, options.now.wall)?;
         }
-        log.tier.opened_end = log.next_offset;
+        log.trusted.gapless_from = log.active_segment_base();
         log.check_last_epoch(
             last_batch.filter(|_| rebuilt_from.is_none() && !below_start),
             &mut recovery,
@@ -332,11 +338,18 @@ impl Log {
         let mut at = first;
         while at < self.segments.len() {
             let last_indexed = self.last_indexed_offset(at)?;
-            // A flushed segment is only reindexed. The scrub reports its corrupt batches.
-            let verify_crc =
-                self.segments.get(at + 1).is_none_or(|next| next.base > recovery_point);
             let active = at + 1 == self.segments.len();
-            let durable_end = (active && self.is_dense()).then_some(recovery_point);
+            let next_base = self.segments.get(at + 1).map(|next| next.base);
+            let flushed_end = next_base.filter(|base| *base <= recovery_point);
+            let end = flushed_end.unwrap_or(recovery_point);
+            let durable = Durable { end, is_whole: flushed_end.is_some(), epochs: &checkpointed };
+            let reindexer = Reindexer {
+                loc: &self.loc,
+                interval,
+                verify_crc: flushed_end.is_none() || self.loc.policy.is_some(),
+                batch_end: (active || durable.is_whole).then_some(end),
+                durable: self.loc.policy.as_ref().map(|_| durable),
+            };
             let Some(segment) = self.segments.get_mut(at) else { break };
             segment.durable = false;
             let file_size = segment.size;
@@ -345,7 +358,6 @@ impl Log {
                 // rebuilds the rest.
                 segment.txn_len = txn_index::truncate(&self.loc, segment.base, recovery_point)?;
             }
-            let reindexer = Reindexer { loc: &self.loc, interval, verify_crc, durable_end };
             let mut summary = ScanSummary::new(segment.base);
             let start = if at == first {
                 reindexer.trusted_start(segment, indexed_to)?
@@ -361,6 +373,10 @@ impl Log {
             }
             self.active.since_index = summary.since_index;
             self.next_offset = summary.next.max(segment.base);
+            if active && !self.is_tiered() {
+                recovery.wrong_epochs =
+                    recovery.wrong_epochs.take().or(summary.doubt_last_epoch(durable));
+            }
             self.rebuild_epochs(&summary);
             let invalid = match invalid {
                 Some(defect) => {
@@ -447,7 +463,12 @@ impl Log {
                 continue;
             }
             for segment in self.segments.iter().skip(self.segment_at(start)) {
-                let Some((_, next)) = segment.find(&self.loc, start)? else { continue };
+                let next = match segment.find(&self.loc, start) {
+                    Ok(Some((_, next))) => next,
+                    Ok(None) => continue,
+                    Err(StorageError::Corrupt { .. }) => break,
+                    Err(error) => return Err(error),
+                };
                 if next.base_offset > start && next.leader_epoch >= entry.epoch {
                     entries.push(*entry);
                 }
@@ -521,292 +542,6 @@ impl Log {
         recovery.cut = Some(Cut { path, position, end_offset, why, removed_bytes, kept });
         Ok(())
     }
-
-    /// Rebuilds the producer state from the latest usable snapshot and the batches after it.
-    /// Aborted transactions whose markers are at or above `rebuilt_from` are added to the
-    /// transaction index again.
-    pub(crate) fn load_producers(
-        &mut self,
-        rebuilt_from: Option<Offset>,
-    ) -> Result<(), StorageError> {
-        self.producers = Producers::default();
-        let newest_usable = rebuilt_from.unwrap_or(self.next_offset).min(self.next_offset);
-        // Also replay batches below the log start offset: a marker there may complete a transaction
-        // that is open in the snapshot.
-        let first = self.segments.first().map_or(self.next_offset, |segment| segment.base);
-        let mut start = first.min(self.next_offset);
-        while let Some(&snapshot) = self.snapshots.last() {
-            let path = self.loc.path(snapshot, ext::SNAPSHOT);
-            // A producer snapshot below the first segment is unusable, because the batches between
-            // the snapshot and that segment are deleted and cannot be replayed.
-            if snapshot <= newest_usable
-                && snapshot >= first
-                && let Ok(producers) = Producers::from_snapshot(&self.loc.read(&path)?)
-            {
-                self.producers = producers;
-                start = start.max(snapshot);
-                break;
-            }
-            self.remove_snapshot(snapshot)?;
-            self.snapshots.pop();
-        }
-        self.active.since_snapshot = SinceSnapshot::default();
-        if start >= self.next_offset {
-            return Ok(());
-        }
-        let mut next = start;
-        for at in self.segment_at(start)..self.segments.len() {
-            next = self.replay_producers(at, next, rebuilt_from)?;
-            // Kafka's compaction leaves no trace of a segment's last batches.
-            if self.segments.get(at + 1).is_some_and(|following| next < following.base) {
-                self.producers.on_gap();
-            }
-            if rebuilt_from.is_some() {
-                self.restore_base_snapshot(at + 1)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Writes the producer snapshot at the base offset of segment `at` again, after recovery has discarded
-    /// it. Once retention has deleted the earlier segments, nothing else holds their producers.
-    fn restore_base_snapshot(&mut self, at: usize) -> Result<(), StorageError> {
-        let Some(segment) = self.segments.get_mut(at) else { return Ok(()) };
-        (segment.durable, segment.snapshot_durable) = (false, false);
-        let base = segment.base;
-        match self.write_snapshot(base) {
-            // A full disk must not keep the log from opening.
-            Err(error) if !error.is_fatal() => self.remove_snapshot(base),
-            written => written,
-        }
-    }
-
-    /// Applies the batches of segment `at` from offset `start` on. Returns the offset that follows them.
-    fn replay_producers(
-        &mut self,
-        at: usize,
-        start: Offset,
-        rebuilt_from: Option<Offset>,
-    ) -> Result<Offset, StorageError> {
-        let Some(segment) = self.segments.get(at).filter(|segment| segment.size > 0) else {
-            return Ok(start);
-        };
-        let (size, path) = (segment.size, self.loc.path(segment.base, ext::LOG));
-        let Some((position, _)) = segment.find(&self.loc, start)? else { return Ok(start) };
-        self.active.since_snapshot = SinceSnapshot::default();
-        let file = segment.file(&self.loc)?;
-        let mut scanner = Scanner::new(file.as_ref(), position, size, SCAN_CHUNK);
-        let mut next = start;
-        while let Step::Entry { position, entry } = scanner.step_headers().context("read", &path)? {
-            self.active.since_snapshot.add_batch(entry.size);
-            self.producers.check_for_gap(&entry, next);
-            next = entry.next_offset();
-            let completed = scanner.replay(position, &entry, &mut self.producers);
-            let Some(txn) = completed.context("read", &path)? else { continue };
-            let rebuild = rebuilt_from.is_some_and(|from| txn.last_offset >= from);
-            if rebuild && txn.end == TxnEnd::Abort {
-                self.on_completed(&txn)?;
-            }
-        }
-        Ok(next)
-    }
-}
-
-/// Scans a segment and rebuilds its offset and time indexes.
-struct Reindexer<'a> {
-    loc: &'a LogLocation,
-    interval: u32,
-    /// Whether to verify each batch's CRC.
-    verify_crc: bool,
-    /// The recovery point, if the segment is active and should have no gaps.
-    durable_end: Option<Offset>,
-}
-
-/// The offsets and leader epochs that recovery collects while it reindexes a segment.
-struct ScanSummary {
-    next: Offset,
-    /// The base offsets of the first and the last batch.
-    first: Option<Offset>,
-    last: Option<Offset>,
-    since_index: u32,
-    epochs: Vec<(LeaderEpoch, Offset)>,
-}
-
-impl ScanSummary {
-    const fn new(base: Offset) -> Self {
-        Self { next: base, first: None, last: None, since_index: 0, epochs: Vec::new() }
-    }
-
-    fn add(&mut self, entry: &Entry) {
-        let epoch = entry.leader_epoch;
-        // Epochs never decrease, so a higher one in only the previous batch is corrupt.
-        let is_outlier = |(previous, start): &mut (LeaderEpoch, Offset)| {
-            (LeaderEpoch(0)..*previous).contains(&epoch) && Some(*start) == self.last
-        };
-        let start = self.epochs.pop_if(is_outlier).map_or(entry.base_offset, |(_, start)| start);
-        if self.epochs.last().is_none_or(|&(last, _)| last < epoch) {
-            self.epochs.push((epoch, start));
-        }
-        self.first.get_or_insert(entry.base_offset);
-        self.last = Some(entry.base_offset);
-        self.next = entry.next_offset();
-    }
-}
-
-impl Reindexer<'_> {
-    /// Indexes the batches from position `start`, and sets the segment's size to the end of the
-    /// last valid one. If invalid bytes follow, returns the reason.
-    fn index(
-        &self,
-        segment: &mut Segment,
-        start: u32,
-        end: u32,
-        summary: &mut ScanSummary,
-    ) -> Result<Option<Defect>, StorageError> {
-        let path = self.loc.path(segment.base, ext::LOG);
-        segment.size = start;
-        if start >= end {
-            return Ok(None);
-        }
-        let file = segment.file(self.loc)?;
-        let mut scanner = Scanner::new(file.as_ref(), start, end, SCAN_CHUNK);
-        // If `start` is not 0, recovery has just removed the index entry of the batch at `start`.
-        // `u32::MAX` exceeds the index interval, so that batch is indexed again.
-        let mut since = if start > 0 { u32::MAX } else { 0 };
-        loop {
-            let (position, entry) = match scanner.step().context("read", &path)? {
-                Step::Entry { position, entry } => (position, entry),
-                Step::End => return Ok(None),
-                Step::Invalid(defect) => return Ok(Some(defect)),
-            };
-            if let Some(why) = entry.offset_error(segment.base, summary.next) {
-                return Ok(Some(Defect::Malformed(why)));
-            }
-            let is_first_scanned = position == start && start > 0;
-            if !is_first_scanned && entry.base_offset > summary.next {
-                let next = scanner.peek().context("read", &path)?;
-                let overlaps = matches!(next, Step::Entry { entry: next, .. } if (summary.next..=entry.last_offset).contains(&next.base_offset));
-                if overlaps
-                    || self
-                        .durable_end
-                        .is_some_and(|end| has_raised_base(&entry, summary.next, end))
-                {
-                    let why = format!(
-                        "offset {} is out of order, expected {}",
-                        entry.base_offset, summary.next
-                    );
-                    return Ok(Some(Defect::Malformed(why)));
-                }
-            }
-            if self.verify_crc
-                && let Err(why) = scanner.verify(position, &entry).context("read", &path)?
-            {
-                return Ok(Some(Defect::Malformed(why)));
-            }
-            let indexing = Indexing { since, interval: self.interval };
-            since = segment.on_entry(self.loc, position, &entry, indexing)?;
-            summary.since_index = since;
-            summary.add(&entry);
-        }
-    }
-
-    /// Returns the file position from which recovery must validate the segment. This is the
-    /// position of the last indexed batch below offset `indexed_to`, or 0 if the indexes are
-    /// inconsistent. Also removes the index entries from that position on, because a crash may have
-    /// left them stale.
-    fn trusted_start(
-        &self,
-        segment: &mut Segment,
-        indexed_to: Option<Offset>,
-    ) -> Result<u32, StorageError> {
-        let hint = match indexed_to {
-            Some(end) => self.verified_hint(segment, end)?,
-            None => None,
-        };
-        let Some((position, offset)) = hint else {
-            self.truncate_indexes(segment, segment.base)?;
-            return Ok(0);
-        };
-        self.truncate_indexes(segment, offset)?;
-        Ok(position)
-    }
-
-    /// Returns the position and the last offset of the last indexed batch below `indexed_to`, if that batch is
-    /// intact and agrees with both indexes.
-    fn verified_hint(
-        &self,
-        segment: &Segment,
-        indexed_to: Offset,
-    ) -> Result<Option<(u32, Offset)>, StorageError> {
-        if segment.size == 0 {
-            return Ok(None);
-        }
-        let offsets = segment.index.read_all(self.loc)?;
-        let times = segment.time_index.read_all(self.loc)?;
-        let below = offsets.partition_point(|entry| entry.offset < indexed_to);
-        let (offsets, _) = offsets.split_at_checked(below).unwrap_or_default();
-        let Some(hint) = offsets.last() else { return Ok(None) };
-        let ordered = offsets.is_sorted_by(|a, b| a.offset < b.offset && a.position < b.position)
-            && times.is_sorted_by(|a, b| a.timestamp < b.timestamp && a.offset <= b.offset);
-        if !ordered || hint.position >= segment.size || hint.offset <= segment.base {
-            return Ok(None);
-        }
-        let path = self.loc.path(segment.base, ext::LOG);
-        let file = segment.file(self.loc)?;
-        let mut scanner = Scanner::new(file.as_ref(), hint.position, segment.size, SEEK_CHUNK);
-        let Step::Entry { position, entry } = scanner.step().context("read", &path)? else {
-            return Ok(None);
-        };
-        let newest = times.iter().take_while(|time| time.offset <= hint.offset).last();
-        let is_in_time_index =
-            newest.map_or(Timestamp::NONE, |time| time.timestamp) >= entry.max_timestamp;
-        let is_indexed_batch = entry.last_offset == hint.offset;
-        let is_intact = scanner.verify(position, &entry).context("read", &path)?.is_ok();
-        Ok((is_indexed_batch && is_in_time_index && is_intact)
-            .then_some((hint.position, hint.offset)))
-    }
-
-    /// Truncates the transaction index at the first entry without a matching marker in the log.
-    /// This check is needed because a partially written entry can look like a valid one for another
-    /// offset.
-    fn check_aborted(&self, segment: &mut Segment) -> Result<(), StorageError> {
-        if segment.txn_len == 0 {
-            return Ok(());
-        }
-        let entries = txn_index::read(self.loc, segment.base)?;
-        for (at, txn) in entries.iter().enumerate() {
-            let found = segment.find(self.loc, txn.last_offset)?;
-            let marker = found.and_then(|(_, entry)| entry.header).is_some_and(|header| {
-                header.is_control()
-                    && header.base_offset == txn.last_offset
-                    && header.producer_id == txn.producer_id
-            });
-            if !marker {
-                segment.txn_len = txn_index::keep_first(self.loc, segment.base, at)?;
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Drops index entries at or above `offset`.
-    fn truncate_indexes(&self, segment: &mut Segment, offset: Offset) -> Result<(), StorageError> {
-        if offset == segment.base {
-            segment.index.truncate(self.loc, 0)?;
-            segment.time_index.truncate(self.loc, 0)?;
-        } else {
-            segment.index.truncate_to_offset(self.loc, offset)?;
-            segment.time_index.truncate_to_offset(self.loc, offset)?;
-        }
-        segment.set_largest(None);
-        Ok(())
-    }
-}
-
-/// Whether a batch starts above `expected`, although it would end exactly at the recovery point if it started there.
-fn has_raised_base(entry: &Entry, expected: Offset, recovery_point: Offset) -> bool {
-    let count = entry.next_offset().0 - entry.base_offset.0;
-    entry.header.is_some() && entry.base_offset > expected && expected.plus(count) == recovery_point
 }
 
 fn suffixed(path: &std::path::Path, suffix: &str) -> PathBuf {
@@ -849,13 +584,15 @@ struct Files {
     segments: BTreeMap<Offset, FileSizes>,
     /// The index files without a `.log` file.
     orphans: BTreeMap<Offset, FileSizes>,
-    /// Whether a deletion or compaction had left files behind.
-    had_leftovers: bool,
+    /// See [`leftovers::half_deleted`].
+    half_deleted: BTreeSet<Offset>,
     snapshots: Vec<Offset>,
     has_epochs: bool,
     has_remote_start: bool,
     start_markers: Vec<Offset>,
     first_copies: Vec<FirstCopy>,
+    has_replaced_segments: bool,
+    unreplayed_from: Option<Offset>,
 }
 
 impl Files {
@@ -870,20 +607,29 @@ impl Files {
             [".swap", ".cleaned", ".deleted", ".tmp"].iter().any(|suffix| name.ends_with(suffix))
         };
         let had_leftovers = entries.iter().any(|entry| leftover(&entry.name));
-        let entries = if had_leftovers {
+        let half_deleted = leftovers::half_deleted(&entries);
+        let was_setting_aside = entries.iter().any(set_aside::is_marker);
+        if had_leftovers {
             leftovers::resolve(loc, &entries)?;
+        }
+        if was_setting_aside {
+            set_aside::complete(loc)?;
+        }
+        let entries = if had_leftovers || was_setting_aside {
             loc.disk.list(&loc.dir).context("list", &loc.dir)?
         } else {
             entries
         };
-        let mut files = Self { had_leftovers, ..Self::default() };
+        let mut files = Self { half_deleted, ..Self::default() };
         let mut indexes = Vec::new();
         for entry in entries.iter().filter(|entry| !entry.is_dir) {
             files.has_epochs |= entry.name == "leader-epoch-checkpoint";
             files.has_remote_start |= entry.name == REMOTE_START_FILE;
             files.start_markers.extend(parse_start_marker(&entry.name));
             files.first_copies.extend(FirstCopy::from_file_name(&entry.name));
+            files.has_replaced_segments |= set_aside::is_replaced(entry);
             match parse_name(&entry.name) {
+                Some((offset, UNREPLAYED)) => files.unreplayed_from = Some(offset),
                 Some((base, ext::LOG)) => files.segments.entry(base).or_default().log = entry.len,
                 Some((offset, ext::SNAPSHOT)) => files.snapshots.push(offset),
                 Some((base, ext)) if ext::SEGMENT.contains(&ext) => {

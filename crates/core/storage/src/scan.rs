@@ -19,7 +19,7 @@ pub(crate) const SEEK_CHUNK: usize = 4096;
 /// The read size for scanning a whole file.
 pub(crate) const SCAN_CHUNK: usize = 256 << 10;
 /// Batches larger than this are skipped rather than read when only headers are needed.
-const HEADERS_ONLY: u32 = 8 << 10;
+pub(crate) const HEADERS_ONLY: u32 = 8 << 10;
 /// The read size for the next batch header after the scanner has skipped a large batch's records.
 const SEEK_HEADER: usize = 512;
 /// The largest batch that is read whole for its CRC check. Larger ones are read in chunks, because
@@ -54,6 +54,11 @@ impl From<&BatchHeader> for Entry {
 impl Entry {
     pub(crate) const fn next_offset(&self) -> Offset {
         self.last_offset.plus(1)
+    }
+
+    /// The number of offsets that the entry spans.
+    pub(crate) const fn offset_count(&self) -> i64 {
+        self.last_offset.0.saturating_sub(self.base_offset.0).saturating_add(1)
     }
 
     /// Returns an error message if the entry starts below `expected`, or ends too far from the
@@ -225,6 +230,12 @@ impl<'f> Scanner<'f> {
         let step = self.step();
         self.next = next;
         step
+    }
+
+    /// Whether the next entry starts at or below the offsets of `entry`, which precedes it.
+    pub(crate) fn is_overlapped(&mut self, entry: &Entry) -> io::Result<bool> {
+        let next = self.peek()?;
+        Ok(matches!(next, Step::Entry { entry: next, .. } if next.base_offset <= entry.last_offset))
     }
 
     /// Like [`Self::step`], for a scan that needs only headers. Uses small reads after large

@@ -45,6 +45,7 @@ pub struct SegmentScrub {
     audit: Option<Box<IndexAudit>>,
     version: LogVersion,
     needs_repair: bool,
+    deleted_damage: Option<Offset>,
     truncations: Arc<AtomicU32>,
     truncations_seen: u32,
 }
@@ -115,9 +116,15 @@ impl Log {
             cursor: Cursor::at_start(extent),
             epochs: self.epochs_to_verify().clone(),
             log_start: self.log_start,
-            audit: Some(Box::new(IndexAudit::new(&self.loc, extent, segment.txn_len))),
+            audit: Some(Box::new(IndexAudit::new(
+                &self.loc,
+                extent,
+                segment.txn_len,
+                self.is_dense(),
+            ))),
             version: self.version(),
             needs_repair: false,
+            deleted_damage: None,
             truncations: Arc::clone(&self.truncations),
             truncations_seen: self.truncations.load(Ordering::Acquire),
         })
@@ -172,10 +179,21 @@ impl SegmentScrub {
         expected < extent.end || has_wrong_epochs || audit.wrong_index().is_some()
     }
 
+    /// Whether all batches are intact, and contradict the time index or the transaction index.
+    #[must_use]
+    pub fn has_wrong_index(&self) -> bool {
+        self.has_doubts() && self.audit.as_ref().is_some_and(|audit| audit.wrong_index().is_some())
+    }
+
     /// Whether the batches verified so far include an empty batch that clients cannot parse.
     #[must_use]
     pub const fn needs_repair(&self) -> bool {
         self.needs_repair
+    }
+
+    /// Returns the offset of a corrupt batch below the log start offset that the last step has passed.
+    pub const fn take_deleted_damage(&mut self) -> Option<Offset> {
+        self.deleted_damage.take()
     }
 
     /// Whether the verification is over, because it reached the segment's end or the log was
@@ -217,6 +235,9 @@ impl SegmentScrub {
             let path = self.path.clone();
             let corrupt = CorruptBatch { location, last_offset, path, reason, is_unreadable };
             let is_served = last_offset >= self.log_start;
+            if !is_served && !is_unreadable {
+                self.deleted_damage = Some(first_offset);
+            }
             return (bytes, (is_served && self.is_intact()).then_some(corrupt));
         }
         (u64::from(self.cursor.position - start), None)

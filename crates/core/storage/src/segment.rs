@@ -46,6 +46,8 @@ pub(crate) struct Segment {
     pub(crate) empty_batches: EmptyBatches,
     /// Whether an append or a scan has come across an empty batch in this segment.
     pub(crate) has_shown_empty: AtomicBool,
+    /// Whether the batches have confirmed the largest timestamp.
+    pub(crate) is_largest_confirmed: AtomicBool,
     log: LazyFile,
     largest: OnceLock<TimeEntry>,
     /// The largest timestamp of the batches after the last offset index entry. It is -1 unless
@@ -96,6 +98,7 @@ impl Segment {
             read_end: ReadEnd::new(),
             empty_batches: EmptyBatches::unseen(size),
             has_shown_empty: AtomicBool::new(false),
+            is_largest_confirmed: AtomicBool::new(false),
             log: LazyFile::new(),
             largest: OnceLock::new(),
             tail_largest: TimeEntry { timestamp: Timestamp::NONE, offset: base },

@@ -73,8 +73,6 @@ pub(crate) struct Tier {
     pub(crate) start_markers: Vec<Offset>,
     /// Whether `leader-epoch-checkpoint` was lost or outdated when the log was opened.
     pub(crate) has_assumed_epochs: bool,
-    /// The log end offset when the log was opened.
-    pub(crate) opened_end: Offset,
 }
 
 impl RemoteState {

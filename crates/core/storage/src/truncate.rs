@@ -74,6 +74,8 @@ pub(crate) enum Truncation {
     To(Offset),
     /// Removes all records. The log restarts at this offset, with a segment created at this time.
     Fully(Offset, Timestamp),
+    /// See [`Log::set_aside`].
+    Aside,
 }
 
 /// The age and total size above which retention deletes segments; -1 is unlimited.
@@ -176,7 +178,7 @@ impl Log {
         self.set_pending_truncation(truncation);
         let keeps_sealed_records = match truncation {
             Truncation::To(end) => end >= self.active_segment_base() && end > self.log_start,
-            Truncation::Fully(..) => false,
+            Truncation::Fully(..) | Truncation::Aside => false,
         };
         if !keeps_sealed_records {
             self.sealed_truncations.fetch_add(1, Ordering::AcqRel);
@@ -184,6 +186,7 @@ impl Log {
         let done = match truncation {
             Truncation::To(end) => self.try_truncate(end),
             Truncation::Fully(start, created) => self.try_truncate_fully(start, created),
+            Truncation::Aside => self.try_set_aside(),
         };
         if done.is_ok() {
             self.pending_truncation = None;
@@ -229,9 +232,16 @@ impl Log {
         }
         let mut end = end;
         if let Some(segment) = self.segments.last() {
-            let found = segment.find(&self.loc, end)?;
-            let size = found.map_or(segment.size, |(position, _)| position);
-            end = found.map_or(end, |(_, entry)| end.min(entry.base_offset));
+            let found = segment.find_past_damage(&self.loc, end)?;
+            let size = found.map_or(segment.size, |place| place.position);
+            end = match found {
+                Some(place) if place.offset <= end => place.offset,
+                _ => self.end_in_gap(segment, size, end)?,
+            };
+            if !self.is_dense() {
+                // A compacted log may now end in a gap, which the next roll would leave between two segments.
+                self.trusted.gapless_from = self.trusted.gapless_from.max(end);
+            }
             // `end` was rounded down to the base offset of the batch that contains it. Save the
             // rounded value, because a retry cannot compute it once that batch is removed.
             self.set_pending_truncation(Truncation::To(end));
@@ -243,6 +253,35 @@ impl Log {
         self.log_start = self.log_start.min(end);
         self.unsynced.cap(end);
         self.finish_truncation(end)
+    }
+
+    /// Returns the log end offset after a truncation to `end`, which lies in no batch. In a dense log, that gap is damage,
+    /// so the log ends after the last batch below position `size`, and the follower fetches the rest again.
+    fn end_in_gap(
+        &self,
+        segment: &Segment,
+        size: u32,
+        end: Offset,
+    ) -> Result<Offset, StorageError> {
+        if self.loc.policy.is_none() || !self.is_dense() {
+            return Ok(end);
+        }
+        let (file, path) = (segment.file(&self.loc)?, self.loc.path(segment.base, ext::LOG));
+        let mut hint = segment.index.last_where(&self.loc, |entry| entry.position < size)?;
+        let mut scanner = Scanner::new(&*file, hint.map_or(0, |it| it.position), size, SCAN_CHUNK);
+        let mut next = segment.base;
+        loop {
+            match scanner.step_headers().context("read", &path)? {
+                Step::Entry { entry, .. }
+                    if entry.base_offset >= next
+                        && hint.take().is_none_or(|hint| hint.offset == entry.last_offset) =>
+                {
+                    next = entry.next_offset();
+                }
+                Step::End => return Ok(next.min(end)),
+                Step::Entry { .. } | Step::Invalid(_) => return Ok(end),
+            }
+        }
     }
 
     /// Deletes all segments, and restarts the log at offset `start`.
@@ -258,7 +297,7 @@ impl Log {
         self.run_truncation(Truncation::Fully(start, created))
     }
 
-    fn try_truncate_fully(
+    pub(crate) fn try_truncate_fully(
         &mut self,
         start: Offset,
         created: Timestamp,
@@ -660,10 +699,9 @@ fn truncate_segment(
     let start = segment.index.last(loc)?.map_or(0, |entry| entry.position);
     let mut scanner = Scanner::new(file.as_ref(), start, size, SCAN_CHUNK);
     let mut next = segment.base;
-    while let Step::Entry { entry, .. } = scanner.step().context("read", &path)? {
-        if let Some(what) = entry.offset_error(segment.base, next) {
-            return Err(StorageError::Corrupt { path, what });
-        }
+    while let Step::Entry { entry, .. } = scanner.step().context("read", &path)?
+        && entry.offset_error(segment.base, next).is_none()
+    {
         next = entry.next_offset();
         if largest.is_none_or(|largest| entry.max_timestamp > largest.timestamp) {
             largest = Some(TimeEntry { timestamp: entry.max_timestamp, offset: entry.last_offset });

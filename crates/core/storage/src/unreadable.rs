@@ -17,7 +17,7 @@ use ottla_locks::Mutex;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::is_temporary;
 
-const PAGE_BYTES: u64 = 4096;
+pub(crate) const PAGE_BYTES: u64 = 4096;
 
 /// Further pages of a file are not remembered, so each read of them reaches the disk.
 const PAGES_PER_FILE_MAX: usize = 256;

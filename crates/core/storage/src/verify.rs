@@ -73,13 +73,15 @@ pub enum DamageKind {
     Gap,
     /// A batch's leader epoch differs from that in the leader epoch checkpoint. A peer decides which one is right.
     Epoch,
+    /// The disk fails to read the page that starts at this position.
+    Unreadable(u32),
 }
 
 impl DamageKind {
     /// Whether the local files prove the damage.
     #[must_use]
     pub const fn is_proven(self) -> bool {
-        matches!(self, Self::Batch | Self::Missing)
+        !matches!(self, Self::Gap | Self::Epoch)
     }
 }
 

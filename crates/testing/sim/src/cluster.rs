@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 pub use crate::checkers::deadlines::Operation;
 use crate::driver::Simulation;
+pub use crate::faults::log_damage::FIRST_DAMAGE_SEED;
 pub use crate::faults::schedule::FaultKind;
 pub use crate::load::FIRST_BUSY_SEED;
 use crate::model::{Counts, Coverage, TieredCounts};
@@ -69,6 +70,8 @@ pub struct Report {
     pub triggered_faults: u64,
     /// Whether a fault destroyed the last copy of a committed record.
     pub has_destroyed_records: bool,
+    /// The number of files of partitions that were damaged.
+    pub damaged_files: u64,
     /// The number of partitions that self-healing began to reassign, in runs without other reassignments.
     pub healing_moves: u64,
     /// The number of frozen or isolated brokers that had to be fenced early, and were.
@@ -137,6 +140,7 @@ pub fn simulate(seed: u64, options: &Options) -> Report {
         faults: simulation.faults.injected,
         triggered_faults: simulation.faults.triggered,
         has_destroyed_records: simulation.faults.has_destroyed_records,
+        damaged_files: simulation.faults.log_damage.len() as u64,
         healing_moves: simulation.faults.healing_moves,
         fast_failovers: simulation.failover.confirmed,
     }

@@ -2,6 +2,8 @@
 
 use ottla_testkit::Rng;
 
+use crate::faults::log_damage::FIRST_DAMAGE_SEED;
+use crate::load::FIRST_BUSY_SEED;
 use crate::profile::Profile;
 use crate::time::{MILLISECOND, SECOND};
 
@@ -28,6 +30,8 @@ pub(crate) struct EdgeCases {
     pub(crate) has_late_requests: bool,
     /// Whether a disk fails the reads of its segments.
     pub(crate) has_read_errors: bool,
+    /// Whether the files of stopped brokers are damaged.
+    pub(crate) has_log_damage: bool,
     pub(crate) timestamps: Timestamps,
     /// Whether producers are idle beyond their expiry, once the cluster has recovered.
     pub(crate) has_idle_producers: bool,
@@ -49,8 +53,10 @@ impl EdgeCases {
     pub(crate) fn of_seed(seed: u64, profile: Profile, is_busy: bool) -> Self {
         use Timestamps as T;
         let mut rng = Rng::new(seed ^ 0x6564_6765_1211);
+        let has_log_damage = (FIRST_DAMAGE_SEED..FIRST_BUSY_SEED).contains(&seed)
+            && matches!(profile, Profile::Cluster { .. });
         if rng.chance(1, 4) {
-            return Self::default();
+            return Self { has_log_damage, ..Self::default() };
         }
         let is_cluster = !profile.is_single_node();
         // Unordered timestamps roll a segment for most batches, which a busy run's disks cannot carry.
@@ -61,6 +67,7 @@ impl EdgeCases {
             has_metadata_lag: rng.chance(1, 3) && is_cluster,
             has_late_requests: rng.chance(1, 3),
             has_read_errors: rng.chance(1, 6) && is_cluster,
+            has_log_damage,
             timestamps: *rng.pick(&[
                 T::Current,
                 T::Current,
@@ -83,6 +90,14 @@ impl EdgeCases {
         let mut lines = Vec::new();
         if self.expires_deletes || self.has_idle_producers {
             lines.push("log.cleaner.backoff.ms=700");
+        }
+        if self.has_log_damage {
+            lines.extend([
+                "ottla.log.scrub.interval.ms=4000",
+                "ottla.log.scrub.bytes.per.second=10000000",
+                "ottla.log.background.flush.ms=1000",
+                "log.flush.offset.checkpoint.interval.ms=1300",
+            ]);
         }
         if self.timestamps != Timestamps::Current || self.has_idle_producers {
             lines.push("producer.id.expiration.check.interval.ms=2300");

@@ -6,14 +6,14 @@ use std::ops::Range;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use ottla_sim::cluster::{self, FIRST_BUSY_SEED, FaultKind, Operation};
+use ottla_sim::cluster::{self, FIRST_BUSY_SEED, FIRST_DAMAGE_SEED, FaultKind, Operation};
 use ottla_sim::{Counterexample, Options, TieredCounts, ViolationKind, scenario};
 use parking_lot::Mutex;
 
 const USAGE: &str = "\
 usage: ottla-sim [--cluster | --cluster-3.9 | --tiered] --seed N [--trace]
        ottla-sim [--cluster | --cluster-3.9 | --tiered] (--seeds A..B | --random --minutes N)
-                 [--busy] [--threads N] [--fail-fast] [--find TEXT]...
+                 [--busy | --damage] [--threads N] [--fail-fast] [--find TEXT]...
 
   --cluster      simulate a cluster instead of a single node
   --cluster-3.9  simulate a cluster at the feature levels of Kafka 3.9
@@ -23,6 +23,7 @@ usage: ottla-sim [--cluster | --cluster-3.9 | --tiered] --seed N [--trace]
   --trace        print every event and the brokers' logs
   --random       choose random seeds; one in eight of a cluster is busy
   --busy         simulate a cluster under steady load: the seeds from 2000000000000 on
+  --damage       simulate a cluster with damaged logs: the seeds from 1200000000000 on
   --minutes N    stop starting new seeds after N minutes (may be fractional)
   --threads N    run N seeds in parallel (default: one per core)
   --fail-fast    stop at the first violation
@@ -36,6 +37,7 @@ struct Arguments {
     seeds: Option<Range<u64>>,
     is_random: bool,
     is_busy: bool,
+    has_damage: bool,
     duration: Option<Duration>,
     threads: Option<std::num::NonZero<usize>>,
     fail_fast: bool,
@@ -51,6 +53,7 @@ struct Summary {
     operations: BTreeMap<Operation, u64>,
     triggered_faults: u64,
     healing_moves: u64,
+    damaged_files: u64,
     fast_failovers: u64,
     seeds_with_destroyed_records: u64,
     tiered: TieredCounts,
@@ -66,6 +69,7 @@ impl Arguments {
                 "--cluster-3.9" => (parsed.is_cluster, parsed.is_3_9) = (true, true),
                 "--tiered" => (parsed.is_cluster, parsed.is_tiered) = (true, true),
                 "--busy" => (parsed.is_cluster, parsed.is_busy) = (true, true),
+                "--damage" => (parsed.is_cluster, parsed.has_damage) = (true, true),
                 "--random" => parsed.is_random = true,
                 "--fail-fast" => parsed.fail_fast = true,
                 "--find" => parsed.find.push(words.next()?),
@@ -87,7 +91,8 @@ impl Arguments {
             }
         }
         let is_bounded = parsed.seeds.is_some() || parsed.duration.is_some();
-        let has_one_profile = !(parsed.is_3_9 && parsed.is_tiered);
+        let has_one_profile = !(parsed.is_3_9 && parsed.is_tiered)
+            && !(parsed.has_damage && (parsed.is_tiered || parsed.is_busy));
         let has_gentle_seeds =
             parsed.seeds.as_ref().is_some_and(|seeds| seeds.start < FIRST_BUSY_SEED);
         let has_valid_seeds =
@@ -138,6 +143,7 @@ impl Arguments {
             *summary.operations.entry(operation).or_default() += count;
         }
         summary.triggered_faults += report.triggered_faults;
+        summary.damaged_files += report.damaged_files;
         summary.healing_moves += report.healing_moves;
         summary.fast_failovers += report.fast_failovers;
         summary.seeds_with_destroyed_records += u64::from(report.has_destroyed_records);
@@ -159,6 +165,9 @@ impl Summary {
         }
         for (operation, count) in &self.operations {
             println!("operation {operation:?}: {count}");
+        }
+        if self.damaged_files > 0 {
+            println!("damaged files of partitions: {}", self.damaged_files);
         }
         if self.healing_moves > 0 {
             println!("partitions reassigned by self-healing: {}", self.healing_moves);
@@ -232,9 +241,16 @@ fn many(arguments: &Arguments) -> ExitCode {
             || (arguments.fail_fast && !summary.lock().violations.is_empty());
         let number = numbers.lock().next().filter(|_| !is_over)?;
         let is_busy = arguments.is_busy || (arguments.is_cluster && number % 8 == 7);
-        let first = if is_busy { FIRST_BUSY_SEED } else { 0 };
-        // Keep 40 bits of a random seed, so that it is short enough to read.
-        Some(if arguments.is_random { first + (random.hash_one(number) >> 24) } else { number })
+        // Keep about 40 bits of a random seed, so that it is short enough to read.
+        let seeds = if arguments.has_damage {
+            FIRST_DAMAGE_SEED..FIRST_BUSY_SEED
+        } else if is_busy {
+            FIRST_BUSY_SEED..FIRST_BUSY_SEED + (1 << 40)
+        } else {
+            0..1 << 40
+        };
+        let drawn = seeds.start + random.hash_one(number) % (seeds.end - seeds.start);
+        Some(if arguments.is_random { drawn } else { number })
     };
     let work = || {
         while let Some(seed) = next_seed() {

@@ -338,6 +338,9 @@ impl Topology {
             return self;
         }
         self.edge_cases = edge_cases;
+        // The checks of these faults rely on knowing what overlaps them.
+        self.edge_cases.has_log_damage &= !self.has_correlated_fault && !self.has_rejected_node;
+        self.has_small_segments |= self.edge_cases.has_log_damage && rng.chance(1, 2);
         let compacted = if edge_cases.has_trims {
             CleanupPolicy::CompactAndDelete
         } else {

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use ottla_sim::cluster::{
-    FIRST_BUSY_SEED, FaultKind, Mutation, Operation, Options, Outcome, has_rejected_node, run,
-    simulate, tests_fast_failover, tests_frozen_leader,
+    FIRST_BUSY_SEED, FIRST_DAMAGE_SEED, FaultKind, Mutation, Operation, Options, Outcome,
+    has_rejected_node, run, simulate, tests_fast_failover, tests_frozen_leader,
 };
 use ottla_sim::{Counts, Coverage, Mutation as Defect, TieredCounts, ViolationKind as Kind};
 
@@ -74,6 +74,17 @@ fn seeds_0_to_99_pass() {
     let Counts { transactions, processed, aborted, fenced, commits, .. } = all.counts;
     assert!(transactions > 100 && processed > 20 && aborted > 50 && fenced > 20, "{all:?}");
     assert!(commits > 100 && all.terms > 130 && all.last_known > 10, "{all:?}");
+}
+
+#[test]
+fn damaged_replicas_heal() {
+    let reports = (FIRST_DAMAGE_SEED..).take(25).map(|seed| simulate(seed, &Options::default()));
+    let mut damaged_files = 0;
+    for report in reports {
+        assert_eq!(report.result.err().map(|found| found.to_string()), None);
+        damaged_files += report.damaged_files;
+    }
+    assert!(damaged_files > 30, "{damaged_files}");
 }
 
 #[test]

@@ -162,6 +162,13 @@ impl MemDisk {
         self.inner.lock().faults.bad_sectors.push((glob.to_owned(), position));
     }
 
+    /// Like [`Self::break_sector`], for a disk that replaces the sector when its whole page is written.
+    pub fn break_sector_until_written(&self, path: &str, position: u64) {
+        let faults = &mut self.inner.lock().faults;
+        faults.bad_sectors.push((path.to_owned(), position));
+        faults.replaces_sectors = true;
+    }
+
     /// Removes all faults and ignored syncs; the capacity stays.
     pub fn clear_faults(&self) {
         self.inner.lock().faults.clear();
@@ -630,7 +637,10 @@ impl DiskFile for MemFile {
         let path = inner.state.path_of(self.ino);
         let detail = format!("{position}+{}", bytes.len());
         match inner.faults.begin(OpKind::Write, &path, &detail) {
-            Verdict::Go => inner.write(self.ino, position, &bytes),
+            Verdict::Go => {
+                inner.faults.replace_sectors(&path, position, bytes.len() as u64);
+                inner.write(self.ino, position, &bytes)
+            }
             Verdict::Die => {
                 inner.write(self.ino, position, &bytes)?;
                 Err(faults::dead())

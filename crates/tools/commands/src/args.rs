@@ -146,7 +146,7 @@ pub(crate) enum Command {
     Profile(profile::ProfileArgs),
     /// Collect state, configuration, metrics and logs for troubleshooting
     Debug(debug::DebugArgs),
-    /// Inspect the files in a log directory
+    /// Inspect the files in a log directory, and discard damage
     Log(log::LogArgs),
     /// Print a shell completion script
     #[command(after_help = COMPLETION_EXAMPLES)]

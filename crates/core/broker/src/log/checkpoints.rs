@@ -198,7 +198,14 @@ impl Checkpoints {
         let local = self.ctx.replicas_in(directory).into_iter();
         let offsets: Vec<_> = local.filter_map(|p| offset(&p).map(|offset| (p, offset))).collect();
         let entries = offsets.iter().map(|(p, offset)| (&*p.name.topic, p.name.index, *offset));
-        match self.write_entries(directory, name, entries) {
+        let with_evidence = offsets.iter().filter(|_| name == checkpoint::RECOVERY_POINT);
+        let gapless = Vec::from_iter(with_evidence.filter_map(|(p, _)| {
+            let from = p.gapless_from()?;
+            let topic = format!("{}{}", checkpoint::GAPLESS_PREFIX, p.name.topic);
+            Some((topic, p.name.index, from))
+        }));
+        let gapless = gapless.iter().map(|(topic, index, from)| (topic.as_str(), *index, *from));
+        match self.write_entries(directory, name, entries.chain(gapless)) {
             Ok(()) => Some(offsets),
             Err(error) if error.is_temporary() => {
                 tracing::warn!("failed to write a checkpoint: {error}");

@@ -192,6 +192,7 @@ impl LogManager {
                     topic_id: topic.id,
                     index,
                 };
+                let has_damage = log.has_unreplayed_batches();
                 let opened = Partition::new(name, Arc::clone(directory), log, Arc::clone(config));
                 if partition.replicas.len() > 1 {
                     opened.restore_high_watermark(high_watermark);
@@ -219,6 +220,9 @@ impl LogManager {
                 self.ctx.partitions.insert(Arc::clone(&opened));
                 self.preferred_dirs.remove(&log_name(&opened));
                 request_repair(&self.ctx, &opened);
+                if has_damage {
+                    self.scrubber.rescan((topic.id, index));
+                }
                 // Set the flags last, or a concurrent checkpoint could clear them and omit the new log.
                 directory.changed.everything();
             }
@@ -340,6 +344,10 @@ impl LogManager {
             .then(|| Inspection::before_open(self.ctx.disk(), path, &options, high_watermark));
         let (mut log, recovered) = Log::open(disk, path.clone(), settings, options)?;
         report_recovery(&topic.name, index, &recovered);
+        recovery
+            .gapless_from(&topic.name, index)
+            .into_iter()
+            .for_each(|it| log.restore_gapless_from(it));
         // A log that starts above its entry may have remote segments in between: the metadata may be older than its
         // tiering, or its leader epochs may be those of a deleted topic with the same name.
         if config.has_tiered_storage()

@@ -29,6 +29,7 @@ pub(super) struct RecoveryState {
     /// Whether the recovery points have [`checkpoint::OWN_ROLLS`].
     has_own_rolls: bool,
     recovery_points: Mutex<checkpoint::Offsets>,
+    gapless: Mutex<checkpoint::Offsets>,
     log_starts: Mutex<checkpoint::Offsets>,
     pub(super) log_starts_by_id: Option<LogStartsById>,
     high_watermarks: Mutex<checkpoint::Offsets>,
@@ -71,6 +72,13 @@ impl RecoveryState {
         self.has_own_rolls && self.entry(checkpoint::RECOVERY_POINT, topic, index).is_some()
     }
 
+    /// Returns a log's [`gapless_from`](ottla_storage::Log::gapless_from). After a crash without
+    /// [`checkpoint::OWN_ROLLS`], another program may have run since the checkpoint.
+    pub(super) fn gapless_from(&self, topic: &str, index: PartitionIndex) -> Option<Offset> {
+        let from = self.gapless.lock().get(&(topic.to_owned(), index)).copied();
+        from.filter(|_| self.is_clean() || self.has_own_rolls)
+    }
+
     pub(super) fn lacks_log(&self, topic: &str, index: PartitionIndex) -> bool {
         self.missing_logs.contains_key(&(topic.to_owned(), index))
     }
@@ -84,7 +92,9 @@ impl RecoveryState {
     /// Removes a log's entries once it is open or deleted, so that a later log of that name ignores them.
     pub(super) fn forget(&self, topic: &str, index: PartitionIndex) {
         let key = (topic.to_owned(), index);
-        for offsets in [&self.recovery_points, &self.log_starts, &self.high_watermarks] {
+        for offsets in
+            [&self.recovery_points, &self.gapless, &self.log_starts, &self.high_watermarks]
+        {
             offsets.lock().remove(&key);
         }
     }
@@ -140,9 +150,9 @@ pub(super) fn read_all(
 }
 
 fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryState, DirsError> {
-    let read = |name| -> Result<checkpoint::Offsets, DirsError> {
+    let read = |name| -> Result<checkpoint::Checkpoint, DirsError> {
         let mut found = checkpoint::read(disk, &directory.path, name)?;
-        for ((topic, index), entry) in found.corrupt {
+        for ((topic, index), entry) in std::mem::take(&mut found.corrupt) {
             let log = directory.path.join(log_dir_name(&topic, index));
             let start = first_epoch_start(disk, &log).unwrap_or(Offset::ZERO).min(entry);
             tracing::warn!(
@@ -150,12 +160,13 @@ fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryStat
             );
             found.offsets.insert((topic, index), start);
         }
-        if let Some(damage) = found.damage {
+        if let Some(damage) = &found.damage {
             tracing::warn!("{damage}");
         }
-        Ok(found.offsets)
+        Ok(found)
     };
-    let mut recovery_points = read(checkpoint::RECOVERY_POINT)?;
+    let checkpoint::Checkpoint { offsets: mut recovery_points, gapless, .. } =
+        read(checkpoint::RECOVERY_POINT)?;
     let own_rolls = recovery_points.remove(&(checkpoint::OWN_ROLLS.to_owned(), PartitionIndex(0)));
     let mut missing_logs = recovery_points.clone();
     missing_logs.retain(|(topic, index), offset| {
@@ -166,9 +177,10 @@ fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryStat
         missing_logs,
         has_own_rolls: own_rolls.is_some(),
         recovery_points: Mutex::new(recovery_points),
-        log_starts: Mutex::new(read(checkpoint::LOG_START)?),
+        gapless: Mutex::new(gapless),
+        log_starts: Mutex::new(read(checkpoint::LOG_START)?.offsets),
         log_starts_by_id: LogStartsById::read(disk, &directory.path)?,
-        high_watermarks: Mutex::new(read(checkpoint::HIGH_WATERMARK)?),
+        high_watermarks: Mutex::new(read(checkpoint::HIGH_WATERMARK)?.offsets),
         clean: CleanShutdown::read(disk, &directory.path)?.is_some().into(),
     })
 }

@@ -27,7 +27,7 @@ const STEP_BYTES_MAX: u64 = 1 << 20;
 
 /// The advice in the health issue of a damaged replica.
 const ADVICE: &str = "The broker serves no damaged record, and repairs it as soon as another replica has an intact copy. \
-    Check the disk, and keep the directory; see docs/DISASTER-RECOVERY.md#corrupt-log";
+    Check the disk, and keep the directory. If no replica has one, see docs/DISASTER-RECOVERY.md#corrupt-log";
 
 /// The scrubber's progress since startup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -147,7 +147,7 @@ impl State {
 pub(crate) struct Scrubber {
     ctx: Arc<LogContext>,
     summaries: ScrubSummaries,
-    /// The health issue's message for each partition whose repair has failed. Locked after the summaries.
+    /// Why the repair of each partition has failed. Locked after the summaries.
     unrepaired: Mutex<BTreeMap<String, String>>,
 }
 
@@ -259,11 +259,7 @@ impl Scrubber {
         let messages =
             BTreeMap::from_iter(replicas.iter().filter_map(|((topic_id, index), replica)| {
                 let name = self.ctx.partitions.get(*topic_id, index.0)?.name.to_string();
-                let message = format!(
-                    "{name} is damaged, and its repair has failed: {}. {ADVICE}",
-                    replica.description
-                );
-                Some((name, message))
+                Some((name, replica.description.clone()))
             }));
         let all = self.summaries.0.lock();
         if std::mem::replace(&mut *self.unrepaired.lock(), messages.clone()) != messages {
@@ -272,9 +268,17 @@ impl Scrubber {
     }
 
     fn publish_messages(&self, all: &[Summary]) {
-        let mut messages = self.unrepaired.lock().clone();
-        // The scrub's message says more: it has the affected offsets.
-        messages.extend(all.iter().flat_map(|summary| summary.messages.clone()));
+        let mut messages = BTreeMap::from_iter(all.iter().flat_map(|it| it.messages.clone()));
+        for (name, failure) in self.unrepaired.lock().iter() {
+            // The scrub's message has the affected offsets.
+            let message = match messages.remove(name) {
+                Some(found) => format!("{found}. The repair has failed: {failure}"),
+                None => {
+                    format!("{name} is damaged, and its repair has failed: {failure}. {ADVICE}")
+                }
+            };
+            messages.insert(name.clone(), message);
+        }
         self.ctx.health.replace_all(NodeCause::CorruptBatch, messages, self.ctx.runtime.now());
     }
 
@@ -319,6 +323,10 @@ impl Scrubber {
                         report_unrepaired(&self.ctx, &partition);
                     }
                     state.status.bytes += bytes;
+                    segment
+                        .take_deleted_damage()
+                        .into_iter()
+                        .for_each(|at| partition.report_damage(at));
                     if let Some(corrupt) = corrupt {
                         state.findings.confirm(
                             &self.ctx,

@@ -9,7 +9,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Timestamp};
 use ottla_replication::partition::{Offsets, Partition};
 use ottla_runtime::wait::Waiter;
-use ottla_storage::{FoundTimestamp, Log, StorageError};
+use ottla_storage::{Audience, FoundTimestamp, Log, StorageError};
 use ottla_tiered::reader::{Poll, RemoteReader};
 
 use super::LogManager;
@@ -72,6 +72,7 @@ impl LogManager {
         }
         let searched = partition.with_log_of(role, |log, offsets| {
             let reader = if search.may_block { log.reader() } else { log.cached_reader() };
+            let reader = reader.verifying(Audience::Uncommitted);
             let local = match search.query {
                 TimeQuery::AtOrAfter(target) => reader.offset_for_timestamp(target),
                 TimeQuery::Largest => reader.max_timestamp(),

@@ -157,10 +157,9 @@ fn health_issue(page: &UnreadablePage) -> Option<(String, String)> {
     let log = log.display();
     let message = format!(
         "{name} is partly unreadable: {page}. Requests for those records get KAFKA_STORAGE_ERROR \
-         while no other in-sync replica can lead. Check the disk. If another replica is in sync, \
-         stop this node, move {log} out of the log directory, and start the node: it replicates \
-         the partition again. Without such a replica, keep the directory, and see \
-         docs/reference/recovery.md"
+         while no other in-sync replica can lead. The broker rewrites the page as soon as \
+         another replica has an intact copy. Check the disk, and keep {log}. If the issue stays, see \
+         docs/DISASTER-RECOVERY.md#corrupt-log"
     );
     Some((log.to_string(), message))
 }

@@ -18,7 +18,7 @@ const TOPIC: i8 = 2;
 const SLOW_CLEANER: [(&str, &str); 3] = [
     ("log.cleanup.policy", "compact"),
     ("log.cleaner.backoff.ms", "15000"),
-    ("log.cleaner.io.max.bytes.per.second", "500000"),
+    ("log.cleaner.io.max.bytes.per.second", "750000"),
 ];
 
 fn topic(node: &Node, name: &str, settings: &[(&str, &str)]) -> Arc<Partition> {

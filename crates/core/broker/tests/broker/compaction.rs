@@ -79,7 +79,7 @@ fn a_throttled_compaction_notices_a_new_limit() {
 #[test]
 fn retention_does_not_abort_a_compaction() {
     let slow = [
-        ("log.cleaner.io.max.bytes.per.second", "4000000"),
+        ("log.cleaner.io.max.bytes.per.second", "6000000"),
         ("log.retention.bytes", "12000000"),
         ("log.retention.check.interval.ms", "500"),
         ("log.initial.task.delay.ms", "0"),

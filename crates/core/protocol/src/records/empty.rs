@@ -9,7 +9,7 @@ use super::header::{
     BATCH_HEADER_LEN, BATCH_OVERHEAD, BatchHeader, Compression, covered_crc, with_compression,
 };
 use super::view::entries;
-use crate::ids::{ProducerEpoch, ProducerId, Timestamp};
+use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// Returns an empty batch that retains only the offsets and the leader epoch of `header`.
 #[must_use]
@@ -17,6 +17,30 @@ pub fn placeholder(header: &BatchHeader) -> [u8; BATCH_HEADER_LEN] {
     let untimed =
         BatchHeader { base_timestamp: Timestamp::NONE, max_timestamp: Timestamp::NONE, ..*header };
     encode(without_producer(&untimed))
+}
+
+/// Returns a [`placeholder`] for offsets that have no batch.
+#[must_use]
+pub fn placeholder_for(
+    base_offset: Offset,
+    last_offset_delta: i32,
+    partition_leader_epoch: LeaderEpoch,
+) -> [u8; BATCH_HEADER_LEN] {
+    placeholder(&BatchHeader {
+        base_offset,
+        length: 0,
+        partition_leader_epoch,
+        magic: 2,
+        crc: 0,
+        attributes: 0,
+        last_offset_delta,
+        base_timestamp: Timestamp::NONE,
+        max_timestamp: Timestamp::NONE,
+        producer_id: ProducerId::NONE,
+        producer_epoch: ProducerEpoch::NONE,
+        base_sequence: -1,
+        records_count: 0,
+    })
 }
 
 /// Returns the replacement for an empty batch that clients cannot read. Returns `None` for any other batch,

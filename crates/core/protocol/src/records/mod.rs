@@ -30,7 +30,7 @@ mod walk;
 pub use builder::{BatchBuilder, BatchOptions, BatchPlace, BuildError, recompress};
 pub use control::{ControlType, EndTxnMarker};
 pub use crc::{crc32_append, crc32c, crc32c_append};
-pub use empty::{correct_empty_batch, correct_empty_batches, placeholder};
+pub use empty::{correct_empty_batch, correct_empty_batches, placeholder, placeholder_for};
 pub use header::{
     BATCH_HEADER_LEN, BATCH_OVERHEAD, BatchError, BatchHeader, CRC_START, Compression, MAGIC_END,
     TimestampType, clear_producer, is_sequence_after, patch_header, patch_log_append_time,

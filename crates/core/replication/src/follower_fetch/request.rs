@@ -179,8 +179,16 @@ impl ReplicaManager {
             forgotten_topics_data: plan.forgotten.iter().map(forgotten_topic).collect(),
             ..FetchRequest::default()
         };
-        self.unreadable_followers().attach(&mut request);
+        self.unreadable_followers().attach(&mut request, &self.cache.image());
         request
+    }
+
+    /// Lists a partition in the next fetch, although its position is unchanged.
+    pub(crate) fn resend_fetch(&self, key: PartitionKey) {
+        if let Some(fetcher) = self.fetchers.state.lock().fetcher_of(key) {
+            fetcher.revision += 1;
+            fetcher.session.resend(key);
+        }
     }
 
     /// Whether this broker's or the leader's replication quota applies to the partition.

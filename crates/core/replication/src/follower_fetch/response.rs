@@ -225,6 +225,13 @@ impl ReplicaManager {
         let Change { assignment, partition, diverging, data } = change;
         let Assignment { key, leader_epoch, .. } = *assignment;
         if let Some((epoch, end)) = *diverging {
+            let (reports, id) = (self.unreadable_followers(), (key.topic_id, key.index));
+            if end == Offset::ZERO && reports.awaits_new_copy(id, leader_epoch) {
+                return partition.set_aside(leader_epoch).inspect(|_| {
+                    reports.withdraw_new_copy(id);
+                    self.repairs.on_new_copy(id);
+                });
+            }
             let range = FetchableRange { start: Offset(data.log_start_offset), end };
             if !self.keep_endangered(*assignment, partition, Some(epoch), range) {
                 return Err(partition.cancel_truncation());

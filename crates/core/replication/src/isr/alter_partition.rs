@@ -205,7 +205,7 @@ impl Proposals {
         } else {
             tracing::info!(
                 "shrinking the ISR of {name} from {old:?} to {new:?}: a follower did not catch up within \
-                 replica.lag.time.max.ms or cannot write to its disk"
+                 replica.lag.time.max.ms, cannot write to its disk, or needs a new copy"
             );
         }
     }

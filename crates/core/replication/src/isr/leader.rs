@@ -70,6 +70,8 @@ pub(super) struct Progress {
     leader_end: Offset,
     /// Whether the follower reported that it cannot store records, and min ISR is met without it.
     is_stalled: bool,
+    /// Whether the follower has asked to leave the ISR, and min ISR is met without it.
+    pub(super) is_leaving: bool,
 }
 
 impl Progress {
@@ -180,6 +182,7 @@ impl Leader {
             fetched: now,
             leader_end,
             is_stalled: false,
+            is_leaving: false,
         };
         match known {
             Some(known) => {
@@ -212,13 +215,33 @@ impl Leader {
     /// member is removed as soon as it lacks a record, without waiting for `replica.lag.time.max.ms`, but
     /// only if `min_isr` other members remain. Otherwise it stays: all disks may be slow, and it may keep up.
     pub(crate) fn stalled(&mut self, id: BrokerId, min_isr: usize) {
-        let isr = &self.state.isr;
-        let others = isr.iter().filter(|other| **other != id && !self.is_stalled(**other)).count();
-        let is_needed = isr.contains(&id) && others < min_isr.min(self.state.min_isr_max);
+        let is_needed = self.is_needed(id, min_isr);
         if let Some(progress) = self.followers.get_mut(&id) {
             progress.is_stalled = !is_needed;
             progress.may_join = false;
         }
+    }
+
+    /// Records that a follower's last fetch asked to leave the ISR. It is removed if `min_isr` other members remain.
+    pub(crate) fn leaving(&mut self, id: BrokerId, min_isr: usize) {
+        let is_needed = self.is_needed(id, min_isr);
+        // Below the minimum ISR, a damaged replica is better than none.
+        if self.has_quorum(min_isr)
+            && let Some(progress) = self.followers.get_mut(&id)
+        {
+            progress.is_leaving = !is_needed;
+            progress.may_join = false;
+        }
+    }
+
+    /// Whether `id` is in the ISR, and fewer than `min_isr` other members are going to stay.
+    fn is_needed(&self, id: BrokerId, min_isr: usize) -> bool {
+        let stays = |other: &&BrokerId| {
+            **other != id
+                && self.followers.get(other).is_none_or(|it| !it.is_stalled && !it.is_leaving)
+        };
+        let isr = &self.state.isr;
+        isr.contains(&id) && isr.iter().filter(stays).count() < min_isr.min(self.state.min_isr_max)
     }
 
     pub(super) fn is_stalled(&self, id: BrokerId) -> bool {

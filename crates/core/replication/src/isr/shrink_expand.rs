@@ -34,8 +34,8 @@ pub struct IsrProposal {
 impl Leader {
     /// Proposes a new ISR, or returns `None` if it would be unchanged or a proposal is pending.
     ///
-    /// Removes the followers that have not caught up within `lag_max`, or are behind with a full or hung
-    /// disk. Adds those that have reached the high watermark and the start of this leader epoch. `may_join`
+    /// Removes the followers that have not caught up within `lag_max`, are behind with a full or hung
+    /// disk, or ask to leave. Adds those that have reached the high watermark and the start of this leader epoch. `may_join`
     /// returns whether a broker is neither fenced nor shutting down; any other follower outside the ISR stops
     /// holding back the high watermark.
     pub fn propose_isr(
@@ -58,7 +58,8 @@ impl Leader {
                 .map_or(self.since, |at| at.max(self.since));
             let is_at_log_end = progress.is_some_and(|f| f.log_end >= leader_end);
             let is_within_lag = now.since(caught_up) <= lag_max;
-            *id == me || is_at_log_end || (is_within_lag && !self.is_stalled(*id))
+            let is_in_sync = is_at_log_end || (is_within_lag && !self.is_stalled(*id));
+            *id == me || (is_in_sync && !progress.is_some_and(|f| f.is_leaving))
         };
         let joins = |id: &BrokerId| {
             let progress = self.followers.get(id);

@@ -40,12 +40,31 @@ impl Partition {
         }
     }
 
+    /// Deletes the segments that were set aside, once their new copy is complete, durable and in sync.
+    pub(super) fn delete_replaced_segments(&self, state: &mut State) {
+        let log = &mut state.log;
+        let is_complete = log.first_copy().is_none() && log.flushed_offset() > Offset::ZERO;
+        if log.has_replaced_segments()
+            && is_complete
+            && state.is_in_sync
+            && state.removed.is_none()
+            && let Err(error) = log.delete_replaced_segments()
+        {
+            self.storage_failed(&error);
+        }
+    }
+
     /// Runs a repair under the partition lock, and wakes the readers.
     ///
     /// # Errors
     /// The replica was removed, or the directory is offline.
     pub fn mend_log<T>(&self, mend: impl FnOnce(&mut Log) -> T) -> Result<T, PartitionError> {
-        let result = self.update_log(|log, _| Ok(mend(log)))?;
+        let result = self.update_log(|log, offsets| {
+            let result = mend(log);
+            // A repair may replay the producer state, in which all markers then count as unreplicated.
+            log.on_high_watermark(offsets.high_watermark);
+            Ok(result)
+        })?;
         lock_and_wake(&self.state, State::take_waiters);
         Ok(result)
     }

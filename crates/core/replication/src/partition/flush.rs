@@ -186,6 +186,7 @@ impl Partition {
             let waited_for_sync = state.waits_for_sync();
             state.log.flushed(flushed, now);
             self.forget_complete_first_copy(&mut state);
+            self.delete_replaced_segments(&mut state);
             self.advance_high_watermark(&mut state, &mut wakes);
             if waited_for_sync && state.commit_needs_others() {
                 // Wake even if the high watermark did not move: `acks=1` waits only for the local sync.

@@ -305,6 +305,25 @@ impl Partition {
         Ok(is_installed)
     }
 
+    /// Sets a damaged log aside, once the leader has made sure that this replica is not electable.
+    pub(crate) fn set_aside(
+        &self,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<FollowerLog, PartitionError> {
+        let log = self.truncate_with(leader_epoch, |state| {
+            state.log.set_aside()?;
+            // The metadata may not show that yet.
+            state.is_in_sync = false;
+            Ok(state.follower_log())
+        })?;
+        tracing::warn!(
+            "repairing {} with a new copy of the leader's log; the damaged segments keep the \
+             suffix .replaced until the replica is in sync",
+            self.name
+        );
+        Ok(log)
+    }
+
     fn truncate_with(
         &self,
         leader_epoch: LeaderEpoch,

@@ -68,6 +68,15 @@ impl LockedPartition<'_> {
             && !leader.is_in_maximal_isr(follower)
     }
 
+    /// Records that a follower asks for a new copy of the log. Returns whether it may empty its log now, which needs the
+    /// minimum ISR without it.
+    pub fn on_new_copy_request(&mut self, follower: BrokerId) -> bool {
+        let min_isr = self.state.min_isr;
+        let Some(leader) = &mut self.state.leader else { return false };
+        leader.leaving(follower, min_isr);
+        !leader.is_in_maximal_isr(follower) && leader.has_quorum(min_isr)
+    }
+
     /// Records that a follower outside the ISR must restart its log. Its earlier fetches then no longer let it join.
     pub fn on_follower_restart(&mut self, follower: BrokerId) {
         if let Some(leader) = &mut self.state.leader {

@@ -420,6 +420,12 @@ impl Partition {
         state.after_truncation(state.log.flushed_offset())
     }
 
+    /// See [`Log::gapless_from`].
+    #[must_use]
+    pub fn gapless_from(&self) -> Option<Offset> {
+        self.state.lock().log.gapless_from()
+    }
+
     /// Whether `progress` describes the log, and no pending truncation removes compacted records.
     #[must_use]
     pub fn is_compacted_to(&self, progress: CleanProgress) -> bool {
@@ -625,6 +631,10 @@ impl Partition {
             let id = (self.name.topic_id, self.name.index);
             self.directory.load().on_failed_read(id, Demand::Current);
             return PartitionError::Unreadable(page.clone());
+        }
+        if let StorageError::Damaged(damage) = error {
+            self.report_damage(damage.offset);
+            return PartitionError::AwaitsRepair(damage.to_string());
         }
         if !error.is_fatal() {
             return PartitionError::DiskFull(error.to_string());

@@ -167,7 +167,12 @@ impl LockedPartition<'_> {
             Err(ReadError::Storage(StorageError::Cold(cold))) => {
                 Ok(ReadOutcome { cold: Some(cold), ..ReadOutcome::nothing(offsets) })
             }
-            Err(error) => Err(self.partition.read_failed(state, error)),
+            Err(error) => {
+                if let ReadError::Storage(StorageError::Unreadable(_)) = error {
+                    self.partition.report_damage(read.offset);
+                }
+                Err(self.partition.read_failed(state, error))
+            }
         }
     }
 }

@@ -69,6 +69,7 @@ impl Partition {
             state.is_in_sync = partition.isr.contains(&me);
             state.is_being_added = partition.adding.contains(&me);
             self.forget_complete_first_copy(state);
+            self.delete_replaced_segments(state);
             let changed = state.is_leader != is_leader || state.leader_epoch != leader_epoch;
             if changed {
                 // Another broker may have led in an epoch that the metadata skipped.

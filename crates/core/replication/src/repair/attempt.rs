@@ -5,30 +5,46 @@
 use std::sync::Arc;
 
 use ottla_protocol::ids::Offset;
+use ottla_protocol::records::entries;
 use ottla_storage::{DamageKind, DamageSite, Log, Patch, Plan, StorageError};
 
 use super::Outcome;
+use super::new_copy::Survey;
 use super::peer::{Answer, Peer};
 use crate::follower_fetch::records;
 use crate::partition::{Partition, PartitionError};
 use crate::{ReplicaManager, ReplicationJob};
 
+/// The most bytes that one attempt collects from a peer for an unreadable page.
+const COLLECTED_BYTES_MAX: usize = 64 << 20;
+
 /// A part of an attempt that blocks on the disk.
 pub struct RepairStep {
     partition: Arc<Partition>,
     offset: Offset,
-    /// `None` before the examination.
-    answered: Option<(Box<Inquiry>, Peer, Box<Answer>)>,
+    stage: Stage,
+}
+
+enum Stage {
+    /// The attempt begins. An earlier one may have left a survey.
+    Examine(Option<Box<Survey>>),
+    Compare(Box<Inquiry>, Peer, Box<Answer>),
+    Survey(Box<Survey>),
 }
 
 /// The damage, and what the peers have said about it so far.
 struct Inquiry {
     site: DamageSite,
     unasked: Vec<Peer>,
+    /// The current peer's batches so far, and the offset that follows them.
+    collected: Option<(Vec<u8>, Offset)>,
     /// Why each of the others did not help.
     reasons: Vec<String>,
     /// Whether a peer may have other records there than this replica.
     is_contested: bool,
+    /// Whether a peer has served that offset with batches that do not repair it.
+    has_misfit: bool,
+    survey: Option<Box<Survey>>,
 }
 
 /// The result of a step: another request to a peer, or the end of the attempt.
@@ -47,8 +63,17 @@ enum Failure {
 }
 
 impl RepairStep {
-    pub(super) const fn first(partition: Arc<Partition>, offset: Offset) -> Self {
-        Self { partition, offset, answered: None }
+    pub(super) fn first(
+        partition: Arc<Partition>,
+        offset: Offset,
+        survey: Option<Survey>,
+        is_surveying: bool,
+    ) -> Self {
+        let stage = match survey.map(Box::new) {
+            Some(survey) if is_surveying => Stage::Survey(survey),
+            survey => Stage::Examine(survey),
+        };
+        Self { partition, offset, stage }
     }
 
     /// The damaged replica.
@@ -61,20 +86,30 @@ impl RepairStep {
 impl ReplicaManager {
     /// Runs a step, and then asks the next peer or ends the attempt.
     pub(crate) fn run_repair(&self, step: RepairStep) {
-        let RepairStep { partition, offset, answered } = step;
-        let next = match answered {
-            None => self.examine(&partition, offset),
-            Some((inquiry, peer, answer)) => self.compare(&partition, inquiry, peer, *answer),
+        let RepairStep { partition, offset, stage } = step;
+        let next = match stage {
+            Stage::Examine(survey) => self.examine(&partition, offset, survey),
+            Stage::Compare(inquiry, peer, answer) => {
+                self.compare(&partition, inquiry, peer, *answer)
+            }
+            Stage::Survey(survey) => return self.continue_survey(partition, offset, *survey),
         };
         let outcome = match next {
             Ok(Next::Ask(mut inquiry)) => match inquiry.unasked.pop() {
                 Some(peer) => return self.continue_with(peer, partition, offset, inquiry),
-                None => conclude(&partition, &inquiry),
+                None => self.conclude(&partition, *inquiry),
             },
             Ok(Next::End(outcome)) => Ok(outcome),
             Err(failure) => Err(failure),
         };
         let outcome = outcome.unwrap_or_else(|failure| failure.into_outcome(&partition));
+        self.end_attempt(&partition, offset, outcome);
+    }
+
+    pub(super) fn end_attempt(&self, partition: &Partition, offset: Offset, outcome: Outcome) {
+        if matches!(outcome, Outcome::Repaired { .. }) {
+            self.withdraw_new_copy(partition);
+        }
         let (name, now) = (&partition.name, self.runtime.monotonic());
         let place = ((name.topic_id, name.index), offset);
         if let Outcome::Failed(failure) = &outcome
@@ -93,22 +128,19 @@ impl ReplicaManager {
         offset: Offset,
         inquiry: Box<Inquiry>,
     ) {
-        self.ask(
-            peer,
-            &partition.name.clone(),
-            inquiry.site.first_needed(),
-            move |this, answer| {
-                let answered = Some((inquiry, peer, Box::new(answer)));
-                this.runtime.submit(ReplicationJob::Repair(RepairStep {
-                    partition,
-                    offset,
-                    answered,
-                }));
-            },
-        );
+        let from = inquiry.collected.as_ref().map_or(inquiry.site.first_needed(), |(_, end)| *end);
+        self.ask(peer, &partition.name.clone(), from, move |this, answer| {
+            let stage = Stage::Compare(inquiry, peer, Box::new(answer));
+            this.runtime.submit(ReplicationJob::Repair(RepairStep { partition, offset, stage }));
+        });
     }
 
-    fn examine(&self, partition: &Partition, offset: Offset) -> Result<Next, Failure> {
+    fn examine(
+        &self,
+        partition: &Arc<Partition>,
+        offset: Offset,
+        survey: Option<Box<Survey>>,
+    ) -> Result<Next, Failure> {
         let Some(check) = partition.with_replica(|log, _| log.examine(offset))?? else {
             return Ok(Next::End(Outcome::Intact));
         };
@@ -120,8 +152,19 @@ impl ReplicaManager {
             partition.mend_log(Log::accept_gaps)?;
             return Ok(Next::End(Outcome::Changed));
         }
-        let unasked = self.peers_of(&partition.name);
-        Ok(Next::Ask(Box::new(Inquiry { site, unasked, reasons: Vec::new(), is_contested: false })))
+        // Damage among deleted batches needs no peer.
+        if let Plan::Apply(patch) = site.plan(&[], partition.high_watermark())? {
+            return self.apply(partition, &site, &patch, "with padding").map(Next::End);
+        }
+        Ok(Next::Ask(Box::new(Inquiry {
+            site,
+            unasked: self.peers_of(&partition.name),
+            collected: None,
+            reasons: Vec::new(),
+            is_contested: false,
+            has_misfit: false,
+            survey,
+        })))
     }
 
     fn compare(
@@ -132,17 +175,35 @@ impl ReplicaManager {
         answer: Answer,
     ) -> Result<Next, Failure> {
         let site = &inquiry.site;
+        let (mut fetched, fetched_end) =
+            inquiry.collected.take().unwrap_or((Vec::new(), Offset::NONE));
         let (reason, is_contested) = match answer {
-            Answer::Batches(data) => match site.plan(records(&data), partition.high_watermark())? {
-                Plan::Apply(patch) => {
-                    return self.apply(partition, site, &patch, peer).map(Next::End);
-                }
-                Plan::CorrectEpochs => {
-                    return self.correct_epochs(partition, site, peer).map(Next::End);
-                }
-                Plan::SameGap => ("has the same gap".to_owned(), false),
-                Plan::Mismatch => ("has batches that do not fit".to_owned(), true),
-            },
+            Answer::Batches(data) => {
+                // A response may end with a part of a batch.
+                fetched.extend(entries(records(&data)).map_while(Result::ok).flatten());
+                let reason = match site.plan(&fetched, partition.high_watermark())? {
+                    Plan::Apply(patch) => {
+                        let source = format!("from broker {}", peer.id);
+                        return self.apply(partition, site, &patch, &source).map(Next::End);
+                    }
+                    Plan::CorrectEpochs => {
+                        return self.correct_epochs(partition, site, peer).map(Next::End);
+                    }
+                    Plan::NeedsMore(end)
+                        if end > fetched_end && fetched.len() < COLLECTED_BYTES_MAX =>
+                    {
+                        inquiry.collected = Some((fetched, end));
+                        inquiry.unasked.push(peer);
+                        return Ok(Next::Ask(inquiry));
+                    }
+                    Plan::SameGap => ("has the same gap".to_owned(), false),
+                    Plan::Mismatch | Plan::NeedsMore(_) => {
+                        ("has batches that do not fit".to_owned(), true)
+                    }
+                };
+                inquiry.has_misfit = true;
+                reason
+            }
             Answer::OutOfRange => ("lacks that offset".to_owned(), false),
             // A new replica may wait for this very place.
             Answer::Empty => ("returned no records".to_owned(), peer.is_complete),
@@ -159,7 +220,7 @@ impl ReplicaManager {
         partition: &Arc<Partition>,
         site: &DamageSite,
         patch: &Patch,
-        peer: Peer,
+        source: &str,
     ) -> Result<Outcome, Failure> {
         let now = self.runtime.now();
         partition.mend_log(|log| log.apply_patch(site, patch, now))??;
@@ -168,12 +229,12 @@ impl ReplicaManager {
         if patch.size() == 0 {
             return Ok(Outcome::Changed);
         }
-        let (name, first, last) = (&partition.name, site.first_needed(), patch.end().plus(-1));
-        tracing::warn!(
-            "repaired offsets {first} to {last} of {name} from broker {}: {}",
-            peer.id,
-            site.damage
-        );
+        let what = if site.is_unreadable() {
+            "a page".to_owned()
+        } else {
+            format!("offsets {} to {}", site.damage.offset, patch.end().plus(-1))
+        };
+        tracing::warn!("repaired {what} of {} {source}: {}", partition.name, site.damage);
         Ok(Outcome::Repaired { bytes: patch.size(), next: patch.end() })
     }
 
@@ -193,32 +254,40 @@ impl ReplicaManager {
         Ok(Outcome::Repaired { bytes: 0, next: offset })
     }
 
+    /// Ends an attempt in which no peer has helped. A mere suspicion is dropped, unless a peer may confirm it.
+    fn conclude(&self, partition: &Partition, inquiry: Inquiry) -> Result<Outcome, Failure> {
+        let Inquiry { site, reasons, is_contested, has_misfit, survey, .. } = inquiry;
+        let reasons = if reasons.is_empty() {
+            "it has no other replica".to_owned()
+        } else {
+            reasons.join(", and ")
+        };
+        if site.damage.kind.is_proven() || is_contested {
+            let failure = format!("{}; {reasons}", site.damage);
+            if has_misfit && partition.topic_settings().cleanup_policy.compact {
+                return Ok(self.plan_new_copy(partition, survey.map(|it| *it), failure));
+            }
+            return Ok(if site.is_unreadable() {
+                Outcome::Unreadable
+            } else {
+                Outcome::Failed(failure)
+            });
+        }
+        partition.mend_log(|log| log.accept(&site))??;
+        let (name, damage) = (&partition.name, &site.damage);
+        tracing::warn!(
+            "serving {name} from offset {} on as it is, although {}: {reasons}",
+            damage.offset,
+            damage.what
+        );
+        Ok(Outcome::Changed)
+    }
+
     fn flush_after_repair(&self, partition: &Arc<Partition>) {
         if partition.request_flush() {
             self.runtime.submit(ReplicationJob::Flush(Arc::clone(partition)));
         }
     }
-}
-
-/// Ends an attempt in which no peer has helped. A mere suspicion is dropped, unless a peer may confirm it.
-fn conclude(partition: &Partition, inquiry: &Inquiry) -> Result<Outcome, Failure> {
-    let Inquiry { site, reasons, is_contested, .. } = inquiry;
-    let reasons = if reasons.is_empty() {
-        "it has no other replica".to_owned()
-    } else {
-        reasons.join(", and ")
-    };
-    if site.damage.kind.is_proven() || *is_contested {
-        return Ok(Outcome::Failed(format!("{}; {reasons}", site.damage)));
-    }
-    partition.mend_log(|log| log.accept(site))??;
-    let (name, damage) = (&partition.name, &site.damage);
-    tracing::warn!(
-        "serving {name} from offset {} on as it is, although {}: {reasons}",
-        damage.offset,
-        damage.what
-    );
-    Ok(Outcome::Changed)
 }
 
 impl Failure {
@@ -227,8 +296,7 @@ impl Failure {
             // The replica was removed, or a restart will examine it again.
             Self::Partition(_) => Outcome::Intact,
             Self::Storage(StorageError::Changed { .. }) => Outcome::Changed,
-            // The directory's list of unreadable pages has the health issue.
-            Self::Storage(StorageError::Unreadable(_)) => Outcome::Intact,
+            Self::Storage(StorageError::Unreadable(_)) => Outcome::Unreadable,
             Self::Storage(error) => Outcome::Failed(partition.storage_failed(&error).to_string()),
         }
     }

@@ -3,6 +3,7 @@
 //! This module schedules the attempts, and keeps what they could not repair. [`attempt`] makes one.
 
 mod attempt;
+mod new_copy;
 mod peer;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use ottla_protocol::ids::{Monotonic, Offset};
 use parking_lot::Mutex;
 
 pub use self::attempt::RepairStep;
+use self::new_copy::Survey;
 use crate::partition::PartitionId;
 use crate::{ReplicaManager, ReplicationJob};
 
@@ -52,6 +54,10 @@ struct Suspect {
     demanded_at: Option<Monotonic>,
     /// The damage, and why the last attempt has left it.
     failure: Option<String>,
+    /// The progress towards a new copy.
+    survey: Option<Survey>,
+    /// Whether the next attempt only continues that survey.
+    is_surveying: bool,
 }
 
 /// A replica with damage that an attempt has failed to repair.
@@ -74,6 +80,16 @@ enum Outcome {
     /// The log has changed, so another attempt must examine it.
     Changed,
     Failed(String),
+    /// A page stays unreadable. The directory's list of such pages has its health issue.
+    Unreadable,
+    /// The attempt has read `bytes` of a peer's log, or may begin to.
+    Surveying {
+        survey: Survey,
+        bytes: usize,
+    },
+    SurveyBlocked(Survey),
+    /// The peer is undamaged, so the replica yields its leadership, or waits for its leader's consent.
+    AwaitsNewCopy(Survey),
 }
 
 impl Repairs {
@@ -101,6 +117,14 @@ impl Repairs {
         replicas
     }
 
+    /// Counts a replica's new copy as a repair, and forgets its damage.
+    pub(crate) fn on_new_copy(&self, id: PartitionId) {
+        let mut state = self.0.lock();
+        state.count += 1;
+        state.repaired.push(id);
+        state.suspects.retain(|(other, _), suspect| *other != id || suspect.due.is_none());
+    }
+
     fn has_failed(&self, place: Place) -> bool {
         self.0.lock().suspects.get(&place).is_some_and(|suspect| suspect.failure.is_some())
     }
@@ -108,28 +132,56 @@ impl Repairs {
     fn on_outcome(&self, place: Place, outcome: Outcome, now: Monotonic) {
         let mut state = self.0.lock();
         let mut suspect = state.suspects.remove(&place).unwrap_or_default();
+        suspect.is_surveying = false;
         match outcome {
             Outcome::Intact => return,
             Outcome::Repaired { bytes, next } => {
                 state.count += 1;
                 state.repaired.push(place.0);
-                let pause = Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND as f64);
-                let due = Some(now.plus(pause));
+                let due = Some(now.plus(pause_after(bytes)));
                 state
                     .suspects
                     .entry((place.0, next))
                     .or_insert(Suspect { due, ..Suspect::default() });
                 return;
             }
-            Outcome::Changed => suspect.due = Some(now.plus(DELAY_MIN)),
-            Outcome::Failed(failure) => {
-                suspect.delay = (suspect.delay * 2).clamp(DELAY_MIN, DELAY_MAX);
-                suspect.due = Some(now.plus(suspect.delay));
-                suspect.failure = Some(failure);
+            Outcome::Changed => {
+                // A dropped suspicion may have stopped the cleaner.
+                state.repaired.push(place.0);
+                suspect.due = Some(now.plus(DELAY_MIN));
+            }
+            Outcome::Failed(failure) => suspect.back_off(Some(failure), now),
+            Outcome::Unreadable => suspect.back_off(None, now),
+            Outcome::Surveying { survey, bytes } => {
+                suspect.due = Some(now.plus(pause_after(bytes)));
+                suspect.failure = Some(survey.failure.clone());
+                suspect.is_surveying = !survey.is_complete();
+                suspect.survey = Some(survey);
+            }
+            Outcome::SurveyBlocked(survey) => {
+                suspect.back_off(Some(survey.describe_obstacle()), now);
+                suspect.survey = Some(survey);
+            }
+            Outcome::AwaitsNewCopy(survey) => {
+                suspect.back_off(Some(survey.failure.clone()), now);
+                suspect.survey = Some(survey);
+                suspect.demanded_at = Some(now);
             }
         }
         state.suspects.insert(place, suspect);
     }
+}
+
+impl Suspect {
+    fn back_off(&mut self, failure: Option<String>, now: Monotonic) {
+        self.delay = (self.delay * 2).clamp(DELAY_MIN, DELAY_MAX);
+        self.due = Some(now.plus(self.delay));
+        self.failure = failure;
+    }
+}
+
+fn pause_after(bytes: usize) -> Duration {
+    Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND as f64)
 }
 
 impl State {
@@ -167,13 +219,15 @@ impl ReplicaManager {
             if due > now {
                 return due;
             }
-            state.suspects.entry(place).or_default().due = None;
+            let suspect = state.suspects.entry(place).or_default();
+            suspect.due = None;
+            let (survey, is_surveying) = (suspect.survey.clone(), suspect.is_surveying);
             drop(state);
             let ((topic_id, index), offset) = place;
             match self.partitions.get(topic_id, index.0) {
                 Some(partition) => {
-                    self.runtime
-                        .submit(ReplicationJob::Repair(RepairStep::first(partition, offset)));
+                    let step = RepairStep::first(partition, offset, survey, is_surveying);
+                    self.runtime.submit(ReplicationJob::Repair(step));
                 }
                 None => drop(self.repairs.0.lock().suspects.remove(&place)),
             }

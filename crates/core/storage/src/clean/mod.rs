@@ -5,8 +5,8 @@
 //!
 //! 1. [`Log::cleanable`] and [`Log::start_cleaning`] run under the partition lock. They decide
 //!    whether the log is dirty enough, and list the inactive segments below the last stable offset.
-//! 2. [`CleanWork::step`] runs without the lock, and does a bounded amount of I/O per call. It maps
-//!    each key in the dirty range to its latest offset. It then splits the segments into groups,
+//! 2. [`CleanWork::step`] runs without the lock, and does a bounded amount of I/O per call. It verifies
+//!    the segments, and maps each key in the dirty range to its latest offset. It then splits the segments into groups,
 //!    and copies the retained records of each group into one `.cleaned` segment, or into several
 //!    if they have outgrown the size limit of a segment.
 //! 3. [`Log::install_step`] runs under the lock. It replaces the old segments with the `.cleaned`
@@ -22,6 +22,7 @@ mod plan;
 mod replacement;
 mod replication;
 mod transactions;
+mod verification;
 mod work;
 
 pub use install::Installing;

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use ottla_protocol::ids::{Now, Offset, Timestamp};
 
 use super::replication::Replication;
+use super::verification::Verification;
 use super::work::{CleanWork, Settings, Snapshot, Source};
 use crate::error::StorageError;
 use crate::log::Log;
@@ -176,7 +177,10 @@ impl Log {
                 created: segment.created,
             });
         }
-        let first = sources.first().map_or(upper, |source| source.base);
+        let all = self.segments.iter().enumerate();
+        let extents = all.map(|(at, segment)| Ok((self.extent(at)?, segment.txn_len)));
+        let extents = extents.collect::<Result<_, StorageError>>()?;
+        let epochs = self.epochs_to_verify().clone();
         let producer_ends = self
             .producers
             .iter()
@@ -202,11 +206,12 @@ impl Log {
                 first_dirty: backlog.first_dirty,
                 upper_bound: upper,
                 log_start: self.log_start,
-                aborted: self.reader().aborted_transactions(first, upper)?,
+                aborted: Vec::new(),
                 producer_ends: producer_ends.collect(),
                 truncations: Arc::clone(&self.sealed_truncations),
                 truncations_seen: self.sealed_truncations.load(Ordering::Acquire),
             },
+            Verification::new(extents, epochs, self.log_start, upper),
         ))
     }
 

@@ -19,11 +19,13 @@ use super::plan::CleanProgress;
 use super::replacement::Replacement;
 use super::replication::Replication;
 use super::transactions::Transactions;
+use super::verification::Verification;
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::{Context, StorageError};
 use crate::location::{LogLocation, ext};
 use crate::scan::{Entry, SCAN_CHUNK, Scanner, Step};
 use crate::txn_index::AbortedTxn;
+use crate::verify::Damage;
 
 /// The reason why a compaction pass failed. The log stays valid, and keeps the compacted segments
 /// that were already installed.
@@ -56,6 +58,10 @@ impl From<StorageError> for CleanError {
             }
             StorageError::Corrupt { path, what } => {
                 Self::Unreadable { path: path.clone(), position: 0, what: what.clone() }
+            }
+            StorageError::Damaged(damage) => {
+                let Damage { path, position, what, .. } = Damage::clone(damage);
+                Self::Unreadable { path, position, what }
             }
             _ => Self::Storage(error),
         }
@@ -112,6 +118,7 @@ pub(super) struct Snapshot {
     pub(super) first_dirty: Offset,
     pub(super) upper_bound: Offset,
     pub(super) log_start: Offset,
+    /// Empty until the segments are verified.
     pub(super) aborted: Vec<AbortedTxn>,
     /// The last offset of each known producer's last data batch.
     pub(super) producer_ends: BTreeMap<ProducerId, Offset>,
@@ -127,6 +134,8 @@ struct Cursor {
 }
 
 enum Phase {
+    /// The cleaner is verifying the segments, and finding their aborted transactions.
+    Verify(Box<Verification>),
     /// The cleaner is reading the dirty range to map each key to its latest offset.
     Map(Cursor),
     /// The cleaner is copying the retained records of the segments in `group` to one new segment.
@@ -162,18 +171,21 @@ pub struct CleanWork {
 }
 
 impl CleanWork {
-    pub(super) fn new(loc: LogLocation, settings: Settings, snapshot: Snapshot) -> Self {
+    pub(super) fn new(
+        loc: LogLocation,
+        settings: Settings,
+        snapshot: Snapshot,
+        verification: Verification,
+    ) -> Self {
         let first_dirty = snapshot.first_dirty;
         let span = u64::try_from(snapshot.upper_bound.0 - first_dirty.0).unwrap_or(0);
-        let source =
-            snapshot.sources.partition_point(|source| source.base <= first_dirty).saturating_sub(1);
         Self {
             map: OffsetMap::new(settings.buffer_bytes, settings.load_factor, span),
             latest: first_dirty.plus(-1),
-            transactions: Transactions::new(&snapshot.aborted, first_dirty),
+            transactions: Transactions::default(),
             reached_epoch: None,
             is_revoked: false,
-            phase: Phase::Map(Cursor { source, position: 0 }),
+            phase: Phase::Verify(Box::new(verification)),
             groups: VecDeque::new(),
             output_bytes_max: SEGMENT_BYTES_MAX,
             moved_bytes: 0,
@@ -211,6 +223,7 @@ impl CleanWork {
         let until = self.moved_bytes.saturating_add(budget.max(1));
         while self.moved_bytes < until {
             match std::mem::replace(&mut self.phase, Phase::Next) {
+                Phase::Verify(verification) => self.verify_step(verification, until)?,
                 Phase::Map(at) => self.map_step(at, until)?,
                 Phase::Copy { group, at, output } => self.copy_step(group, at, output, until)?,
                 Phase::Ready { group, output } => {
@@ -284,6 +297,24 @@ impl CleanWork {
                 None
             }
         }
+    }
+
+    fn verify_step(
+        &mut self,
+        mut verification: Box<Verification>,
+        until: u64,
+    ) -> Result<(), CleanError> {
+        if let Some(bytes) = verification.step(&self.loc, until - self.moved_bytes)? {
+            self.moved_bytes += bytes;
+            self.phase = Phase::Verify(verification);
+            return Ok(());
+        }
+        let Snapshot { sources, first_dirty, aborted, .. } = &mut self.snapshot;
+        *aborted = verification.aborted;
+        self.transactions = Transactions::new(aborted, *first_dirty);
+        let source = sources.partition_point(|it| it.base <= *first_dirty).saturating_sub(1);
+        self.phase = Phase::Map(Cursor { source, position: 0 });
+        Ok(())
     }
 
     fn map_step(&mut self, mut at: Cursor, until: u64) -> Result<(), CleanError> {

@@ -10,7 +10,7 @@ use ottla_protocol::records::{CRC_START, entries};
 
 use super::{DamageSite, Patch};
 use crate::error::{Context, StorageError};
-use crate::recovery::find_valid_batch;
+use crate::resync::{ANY_OFFSET, find_intact_batch};
 use crate::scan::{Entry, SEEK_CHUNK, Scanner, Step};
 use crate::verify::{DamageKind, contradicting_epoch};
 
@@ -27,14 +27,16 @@ pub enum Plan {
     CorrectEpochs,
     /// The peer has no records in the gap either.
     SameGap,
+    /// The batches fit so far. Compare them again, together with the peer's batches from this offset on.
+    NeedsMore(Offset),
     /// The batches do not fit, as after a different compaction.
     Mismatch,
 }
 
 /// An intact batch of the peer.
-struct Batch<'a> {
-    entry: Entry,
-    bytes: &'a [u8],
+pub(super) struct Batch<'a> {
+    pub(super) entry: Entry,
+    pub(super) bytes: &'a [u8],
 }
 
 impl DamageSite {
@@ -53,6 +55,10 @@ impl DamageSite {
             let entry = Entry::parse(bytes).ok()?;
             entry.verify(bytes).is_ok().then_some(Batch { entry, bytes })
         }));
+        if self.begins_in_deleted_batch(&batches) {
+            batches.retain(|it| it.entry.last_offset < high_watermark && self.has_epoch_of(it));
+            return self.plan_deleted_prefix(&batches);
+        }
         let Some(first) = batches.first() else { return Ok(Plan::Mismatch) };
         if self.is_gap() && first.entry.base_offset >= self.extent.end {
             return Ok(Plan::SameGap);
@@ -63,10 +69,15 @@ impl DamageSite {
             return Ok(Plan::CorrectEpochs);
         }
         let end = self.extent.end.min(high_watermark);
-        let is_unusable = |it: &Batch<'_>| {
-            it.entry.last_offset >= end || contradicting_epoch(&self.epochs, &it.entry).is_some()
-        };
-        batches.truncate(batches.iter().position(is_unusable).unwrap_or(batches.len()));
+        let is_unusable = |it: &Batch<'_>| it.entry.last_offset >= end || !self.has_epoch_of(it);
+        let unusable = batches.iter().position(is_unusable);
+        batches.truncate(unusable.unwrap_or(batches.len()));
+        if let DamageKind::Unreadable(page) = self.damage.kind {
+            return Ok(match self.plan_page(page, &batches)? {
+                Plan::NeedsMore(_) if unusable.is_some() => Plan::Mismatch,
+                plan => plan,
+            });
+        }
         let patch = match self.same_batch(&batches)? {
             None => self.run_of_batches(&batches)?,
             found => found,
@@ -85,8 +96,11 @@ impl DamageSite {
         let Some(batch) = batches.iter().find(is_named) else { return Ok(None) };
         let stored = self.stored(position, batch)?;
         let is_original = stored != batch.bytes && batch.has_content_of(&stored);
-        Ok(is_original
-            .then(|| Patch { bytes: batch.bytes.to_vec(), end: batch.entry.next_offset() }))
+        Ok(is_original.then(|| Patch {
+            position,
+            bytes: batch.bytes.to_vec(),
+            end: batch.entry.next_offset(),
+        }))
     }
 
     /// Takes batches without a gap, until they end where the local file continues. In a dense log, a part of that is
@@ -94,7 +108,7 @@ impl DamageSite {
     fn run_of_batches(&self, batches: &[Batch<'_>]) -> io::Result<Option<Patch>> {
         let (start, size) = (self.damage.position, self.extent.size);
         let may_grow = self.is_dense && !self.extent.is_active;
-        let mut patch = Patch { bytes: Vec::new(), end: self.damage.offset };
+        let mut patch = Patch { position: start, bytes: Vec::new(), end: self.damage.offset };
         let mut position = start;
         for batch in batches {
             let (base, is_first) = (batch.entry.base_offset, position == start);
@@ -123,7 +137,8 @@ impl DamageSite {
             return Ok(None);
         }
         let overwrites_intact_batch =
-            find_valid_batch(&*self.file, start + 1..position.min(size), size)?;
+            find_intact_batch(&*self.file, start + 1..position.min(size), size, ANY_OFFSET)?
+                .is_some();
         Ok((!overwrites_intact_batch).then_some(patch))
     }
 
@@ -137,6 +152,10 @@ impl DamageSite {
             Step::End => position == self.extent.size && offset == self.extent.end,
             Step::Invalid(_) => false,
         })
+    }
+
+    fn has_epoch_of(&self, batch: &Batch<'_>) -> bool {
+        contradicting_epoch(&self.epochs, &batch.entry).is_none()
     }
 
     const fn is_gap(&self) -> bool {

@@ -138,10 +138,8 @@ fn starts_out_of_range(log: &Log, segment: &Segment, base: Offset) -> Result<boo
 
 impl Log {
     /// Returns the largest offset in the indexes of segment `at`; -1 if there is none or the segment is active.
-    pub(crate) fn last_indexed_offset(&self, at: usize) -> Result<Offset, StorageError> {
+    pub(super) fn last_indexed_offset(&self, at: usize) -> Result<Offset, StorageError> {
         let Some([segment, _]) = self.segments.get(at..at + 2) else { return Ok(Offset::NONE) };
-        let by_position = segment.index.last(&self.loc)?.map(|entry| entry.offset);
-        let by_time = segment.time_index.last(&self.loc)?.map(|entry| entry.offset);
-        Ok(by_position.max(by_time).unwrap_or(Offset::NONE))
+        segment.last_indexed_offset(&self.loc)
     }
 }

@@ -2,11 +2,13 @@
 
 use std::path::Path;
 
+use super::reindex::{Durable, Reindexer, ScanSummary};
 use super::txn_indexes::Replay;
-use super::{Files, RecoveryReport, Reindexer, ScanSummary};
+use super::{Files, RecoveryReport};
 use crate::error::StorageError;
 use crate::location::ext;
 use crate::log::Log;
+use crate::resync::ANY_OFFSET;
 
 pub(super) fn is_index(path: &Path) -> bool {
     path.extension().is_some_and(|suffix| suffix == ext::INDEX || suffix == ext::TIME_INDEX)
@@ -58,8 +60,9 @@ impl Log {
         self.rebuild_txn_index(at, &mut Replay::default(), has_file)
     }
 
-    fn rebuild_indexes(&mut self, at: usize) -> Result<(), StorageError> {
+    pub(super) fn rebuild_indexes(&mut self, at: usize) -> Result<(), StorageError> {
         let is_active = at + 1 == self.segments.len();
+        let end = self.segments.get(at + 1).map_or(ANY_OFFSET.end, |next| next.base);
         let Some(segment) = self.segments.get_mut(at) else { return Ok(()) };
         let topic = &self.settings.topic;
         segment.index.reset(&self.loc, topic.segment_index_bytes)?;
@@ -71,10 +74,11 @@ impl Log {
             loc: &self.loc,
             interval: topic.index_interval_bytes,
             verify_crc: false,
-            durable_end: None,
+            batch_end: None,
+            durable: Some(Durable { end, is_whole: true, epochs: &[] }),
         };
         let indexed = reindexer.index(segment, 0, size, &mut ScanSummary::new(segment.base));
-        // The scan ends at a corrupt batch, which is no reason to shorten the segment here.
+        // A corrupt batch is no reason to shorten the segment here.
         segment.size = size;
         indexed?;
         if is_active { Ok(()) } else { segment.seal(&self.loc, &self.settings) }

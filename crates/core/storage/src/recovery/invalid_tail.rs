@@ -1,16 +1,14 @@
 //! Examines the bytes after a segment's last valid batch, in bounded memory.
 
-use std::io::{self, IoSlice};
-use std::ops::Range;
+use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-use ottla_protocol::records::{BATCH_HEADER_LEN, magic_of};
 
 use crate::disk::DiskFile;
 use crate::error::{Context, StorageError};
 use crate::location::{LogLocation, ext};
-use crate::scan::{Entry, SCAN_CHUNK, SEEK_CHUNK, Scanner};
+use crate::resync::{ANY_OFFSET, find_intact_batch, is_zero};
+use crate::scan::SCAN_CHUNK;
 use crate::segment::Segment;
 
 pub(super) struct InvalidTail {
@@ -44,8 +42,9 @@ impl InvalidTail {
 
     /// Whether a batch with a correct checksum starts at any byte of the segment's invalid tail.
     pub(super) fn has_valid_batch(&self) -> Result<bool, StorageError> {
-        find_valid_batch(&*self.file, self.start..self.data_end, self.file_size)
-            .context("read", &self.path)
+        let positions = self.start..self.data_end;
+        let found = find_intact_batch(&*self.file, positions, self.file_size, ANY_OFFSET);
+        Ok(found.context("read", &self.path)?.is_some())
     }
 
     /// Copies the invalid tail into the file `copy`. `path` is that file's path, for error
@@ -69,40 +68,4 @@ impl InvalidTail {
         bytes.truncate(read);
         Ok(bytes)
     }
-}
-
-/// Whether a batch with a correct checksum starts at one of `positions`, and ends within `file_size`.
-pub(crate) fn find_valid_batch(
-    file: &dyn DiskFile,
-    positions: Range<u32>,
-    file_size: u32,
-) -> io::Result<bool> {
-    let mut scanner = Scanner::new(file, positions.start, file_size, SEEK_CHUNK);
-    for start in positions.clone().step_by(SCAN_CHUNK) {
-        let mut chunk =
-            vec![0; (SCAN_CHUNK + BATCH_HEADER_LEN - 1).min((file_size - start) as usize)];
-        let read = file.read_at(&mut chunk, start.into())?;
-        chunk.truncate(read);
-        if is_zero(&chunk) {
-            continue;
-        }
-        for (header, position) in chunk.windows(BATCH_HEADER_LEN).zip(start..positions.end) {
-            if magic_of(header) == Some(2)
-                && let Ok(entry) = Entry::parse(header)
-                && entry.size <= file_size - position
-                // The high byte of a valid batch's attributes is zero. Checking it rejects most
-                // random data before the expensive checksum.
-                && entry.header.is_some_and(|header| header.attributes >> 8 == 0)
-                && scanner.verify(position, &entry)?.is_ok()
-            {
-                return Ok(true);
-            }
-        }
-    }
-    Ok(false)
-}
-
-/// Whether all bytes are zero. Uses `fold` because it vectorizes, unlike `all`.
-fn is_zero(bytes: &[u8]) -> bool {
-    bytes.iter().fold(0, |bits, byte| bits | byte) == 0
 }

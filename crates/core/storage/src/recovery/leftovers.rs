@@ -12,6 +12,15 @@ use crate::location::{LogLocation, ext, parse_name};
 use crate::scan::{Entry, SCAN_CHUNK, Scanner, Step};
 use crate::txn_index;
 
+/// Returns the segments whose deletion has renamed the `.log` file, but not yet the offset index.
+pub(super) fn half_deleted(entries: &[DirEntry]) -> BTreeSet<Offset> {
+    let renamed = |wanted: &str| {
+        let names = entries.iter().filter_map(|it| parse_name(it.name.strip_suffix(".deleted")?));
+        BTreeSet::from_iter(names.filter(|(_, ext)| *ext == wanted).map(|(base, _)| base))
+    };
+    &renamed(ext::LOG) - &renamed(ext::INDEX)
+}
+
 /// Deletes `.deleted`, `.cleaned` and `.tmp` files, and installs the `.swap` segments that an
 /// interrupted compaction left.
 ///

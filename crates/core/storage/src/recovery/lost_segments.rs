@@ -22,20 +22,15 @@ impl Log {
         files: &mut Files,
         options: OpenLog,
     ) -> Result<(), StorageError> {
-        // Retention and compaction also leave orphans if a crash interrupts them, but then with other leftovers.
-        let is_examined = self.loc.policy.is_some() && self.is_dense() && !files.had_leftovers;
+        let is_mirror = self.settings.topic.ottla_mirror_state.is_some();
+        let is_examined = self.loc.policy.is_some() && !is_mirror;
         if is_examined && let Some(base) = self.lost_first_segment(files, options) {
             self.insert_first_segment(base, files, options)?;
         }
         for (base, sizes) in std::mem::take(&mut files.orphans) {
-            let at = self.segment_at(base);
-            let is_sealed = at + 1 < self.segments.len();
-            let previous =
-                self.segments.get_mut(at).filter(|it| is_examined && is_sealed && it.base < base);
-            let is_kept = previous.is_some() && sizes.index.is_some();
-            if let Some(previous) = previous {
-                previous.precedes_orphan |= is_kept;
-            }
+            let is_evidence =
+                is_examined && sizes.index.is_some() && !files.half_deleted.contains(&base);
+            let is_kept = is_evidence && self.mark_gap_at(base);
             let found = [
                 (ext::INDEX, sizes.index),
                 (ext::TIME_INDEX, sizes.time_index),
@@ -51,14 +46,25 @@ impl Log {
         Ok(())
     }
 
+    /// Marks the closed segment whose batches end before the orphan at `base`. Returns whether there is one.
+    fn mark_gap_at(&mut self, base: Offset) -> bool {
+        let at = self.segment_at(base);
+        let Some([previous, _]) = self.segments.get_mut(at..at + 2) else { return false };
+        let is_gap = previous.base < base && !matches!(previous.find(&self.loc, base), Ok(Some(_)));
+        previous.precedes_orphan |= is_gap;
+        is_gap
+    }
+
     fn lost_first_segment(&self, files: &Files, options: OpenLog) -> Option<Offset> {
         let first = self.segments.first()?.base;
         let start = self.epochs.entries().first()?.start_offset.max(options.log_start_offset);
         // Crash recovery would truncate the log at a gap above the recovery point.
-        if !self.settings.keeps_start_locally || start >= first || options.recovery_point <= first {
+        if !self.settings.keeps_start_locally || start >= first || options.recovery_point < first {
             return None;
         }
         let orphan = files.orphans.range(..=start).next_back().map(|(base, _)| *base);
+        // Retention also leaves orphans if a crash interrupts it, but then with the segment's renamed file.
+        let orphan = orphan.filter(|base| !files.half_deleted.contains(base));
         orphan.or(options.clean.then_some(start)).filter(|base| can_reach(*base, first))
     }
 
@@ -78,6 +84,7 @@ impl Log {
         self.unsynced.dir_entries.change();
         let sizes: FileSizes = files.orphans.remove(&base).unwrap_or_default();
         let mut segment = Segment::existing(base, 0, options.now.wall);
+        segment.precedes_orphan = sizes.index.is_some() && !self.is_dense();
         segment.txn_len = u32::try_from(sizes.txn_index.unwrap_or(0)).unwrap_or(0);
         self.segments.insert(0, segment);
         files.segments.insert(base, sizes);

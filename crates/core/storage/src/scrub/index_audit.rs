@@ -1,7 +1,7 @@
 //! Compares a segment's time index and transaction index with its verified batches. Neither file has a checksum. The offset
 //! index needs no audit, because a read confirms each entry that it uses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 
 use ottla_protocol::ids::{Offset, ProducerId, Timestamp};
@@ -9,6 +9,7 @@ use ottla_protocol::ids::{Offset, ProducerId, Timestamp};
 use crate::disk::OpenMode;
 use crate::index_file::{Entry as _, TimeEntry};
 use crate::location::{LogLocation, ext};
+use crate::producers::Producers;
 use crate::scan::{Entry, Scanner};
 use crate::txn_index::{self, AbortedTxn};
 use crate::verify::{Extent, Transactions};
@@ -26,9 +27,12 @@ pub(super) struct IndexAudit {
     largest_of_records: Timestamp,
     largest: Timestamp,
     transactions: Transactions<()>,
-    abort_markers: BTreeSet<(Offset, ProducerId)>,
+    /// For each abort marker, the highest last stable offset that its index entry may have.
+    abort_markers: BTreeMap<(Offset, ProducerId), Offset>,
     next_offset: Offset,
     is_compacted: bool,
+    /// Whether the producer snapshot at the base offset is still to be read, for the transactions that are open there.
+    needs_snapshot: bool,
 }
 
 /// The entries of the indexes; `None` for a file that cannot be judged.
@@ -40,8 +44,9 @@ struct Files {
 
 impl IndexAudit {
     /// Reads nothing.
-    pub(super) fn new(loc: &LogLocation, extent: Extent, txn_len: u32) -> Self {
+    pub(super) fn new(loc: &LogLocation, extent: Extent, txn_len: u32, is_dense: bool) -> Self {
         Self {
+            needs_snapshot: is_dense,
             loc: loc.clone(),
             extent,
             txn_len,
@@ -51,7 +56,7 @@ impl IndexAudit {
             largest_of_records: Timestamp::NONE,
             largest: Timestamp::NONE,
             transactions: Transactions::new(),
-            abort_markers: BTreeSet::new(),
+            abort_markers: BTreeMap::new(),
             next_offset: extent.base,
             is_compacted: false,
         }
@@ -63,6 +68,9 @@ impl IndexAudit {
         position: u32,
         entry: &Entry,
     ) -> io::Result<()> {
+        if std::mem::take(&mut self.needs_snapshot) {
+            self.begin_open_transactions();
+        }
         let files =
             self.files.get_or_insert_with(|| Files::read(&self.loc, self.extent, self.txn_len));
         if entry.header.is_none() {
@@ -82,9 +90,19 @@ impl IndexAudit {
         self.is_compacted |= entry.is_compacted() || entry.base_offset > self.next_offset;
         self.next_offset = entry.next_offset();
         if let Some(producer) = self.transactions.observe(scanner, position, entry, ())? {
-            self.abort_markers.insert((entry.base_offset, producer));
+            let stable_end = self.transactions.first_open_offset().unwrap_or(entry.next_offset());
+            self.abort_markers.insert((entry.base_offset, producer), stable_end);
         }
         Ok(())
+    }
+
+    fn begin_open_transactions(&mut self) {
+        let bytes = read(&self.loc, self.extent.base, ext::SNAPSHOT, u64::MAX).unwrap_or_default();
+        for state in Producers::from_snapshot(&bytes).iter().flat_map(Producers::iter) {
+            if let Some(first_offset) = state.txn_first_offset {
+                self.transactions.begin(state.producer_id, first_offset, ());
+            }
+        }
     }
 
     /// Names an index that contradicts the batches, once all of them were observed.
@@ -118,10 +136,16 @@ impl IndexAudit {
             found.iter().all(|(marker, first)| listed.get(marker).is_some_and(|it| it <= first));
         // Compaction removes the records of a transaction, and later its marker.
         let is_explained = |(marker, first): (_, &Offset)| {
-            self.abort_markers.contains(marker)
+            self.abort_markers.contains_key(marker)
                 && (*first < self.extent.base || found.get(marker) == Some(first))
         };
+        // A read stops at an entry whose last stable offset is beyond it.
+        let hides_others = |txn: &AbortedTxn| {
+            let stable_end = self.abort_markers.get(&(txn.last_offset, txn.producer_id));
+            stable_end.is_some_and(|end| txn.last_stable_offset > *end)
+        };
         lists_all
+            && !stored.iter().any(hides_others)
             && (self.is_compacted
                 || self.next_offset < self.extent.end
                 || listed.iter().all(is_explained))

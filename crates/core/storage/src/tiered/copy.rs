@@ -52,8 +52,8 @@ pub struct SegmentCopy {
     /// Whether the transaction index has entries.
     pub has_aborts: bool,
     files: OpenSegment,
-    /// Whether the segment was on the disk when the log was opened.
-    is_inherited: bool,
+    /// Whether the batches must have the leader epochs of the checkpoint.
+    verifies_epochs: bool,
     txn_index_bytes: u32,
     epochs: EpochCache,
     history: ProducerHistory,
@@ -128,7 +128,7 @@ impl Log {
             max_timestamp: segment.retention_timestamp(&self.loc)?,
             has_aborts,
             files,
-            is_inherited: base < self.tier.opened_end,
+            verifies_epochs: !self.epochs_to_verify().entries().is_empty(),
             txn_index_bytes: segment.txn_len,
             epochs,
             history,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_protocol::ids::Offset;
 
-use super::{Aborts, Cursor, Damage, Extent, LogVersion, Readable, Span, Transactions};
+use super::{Aborts, Cursor, Extent, LogVersion, Readable, Span, Transactions};
 use crate::cold::ColdRead;
 use crate::disk::{DiskFile, OpenMode};
 use crate::epochs::EpochCache;
@@ -173,7 +173,8 @@ impl RangeCheck {
             if !walk.transactions.awaits_marker() {
                 break;
             }
-            if self.suspects_gaps && cursor.extent.suspects_gap_from(cursor.expected) {
+            let is_suspect = self.suspects_gaps || cursor.extent.is_gapless;
+            if is_suspect && cursor.extent.suspects_gap_from(cursor.expected) {
                 return Err(cursor.gap(&self.loc, super::DamageKind::Gap));
             }
             *cursor = Cursor::at_start(*extent);
@@ -235,14 +236,7 @@ impl<'a> Walk<'a> {
                     Ok(entry) => entry,
                     Err(fault) => {
                         *cursor = before;
-                        let damage = Damage {
-                            path: path(),
-                            position,
-                            offset,
-                            kind: fault.kind,
-                            what: fault.what,
-                        };
-                        return Err(StorageError::Damaged(Box::new(damage)));
+                        return Err(before.damage(loc, fault));
                     }
                 };
             if entry.last_offset < self.want.from {

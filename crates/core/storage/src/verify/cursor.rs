@@ -5,7 +5,7 @@ use std::io;
 
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 
-use super::DamageKind;
+use super::{Damage, DamageKind};
 use crate::epochs::EpochCache;
 use crate::error::{Context, StorageError};
 use crate::location::{LogLocation, ext};
@@ -27,6 +27,8 @@ pub(crate) struct Extent {
     pub(crate) is_active: bool,
     /// Whether a gap behind the last batch is known to be no loss.
     pub(crate) is_end_confirmed: bool,
+    /// Whether a gap behind the last batch is known to be a loss.
+    pub(crate) is_gapless: bool,
 }
 
 /// A position between two batches of a segment.
@@ -36,7 +38,7 @@ pub(crate) struct Cursor {
     pub(crate) position: u32,
     /// The offset after the last valid batch.
     pub(crate) expected: Offset,
-    previous_epoch: Option<LeaderEpoch>,
+    pub(super) previous_epoch: Option<LeaderEpoch>,
     /// Whether two adjacent batches have contradicted the leader epoch checkpoint in the same way.
     pub(crate) has_wrong_epochs: bool,
 }
@@ -97,6 +99,13 @@ impl Cursor {
             step = step.saturating_mul(2);
         }
         Ok(start)
+    }
+
+    /// Describes the fault of the batch at this cursor.
+    pub(crate) fn damage(&self, loc: &LogLocation, Fault { kind, what }: Fault) -> StorageError {
+        let Self { extent, position, expected: offset, .. } = *self;
+        let path = loc.path(extent.base, ext::LOG);
+        StorageError::Damaged(Box::new(Damage { path, position, offset, kind, what }))
     }
 
     /// Whether the segment has no further batch.
@@ -209,6 +218,8 @@ impl Log {
             size: segment.size,
             is_active: next.is_none(),
             is_end_confirmed: segment.is_end_confirmed,
+            is_gapless: (end > self.trusted.gapless_from || segment.precedes_orphan)
+                && self.settings.topic.ottla_mirror_state.is_none(),
         })
     }
 

@@ -1,19 +1,20 @@
 //! Decides whether the offsets between a segment's last batch and the next segment were lost.
 //!
 //! Ottla leaves no such gap, but Kafka's compaction does, and `cleanup.policy` may have changed since. A gap is therefore
-//! proven only by an index. Otherwise it is suspect while nothing shows a compaction, until a peer confirms or fills it.
+//! proven only by an index, or by the evidence that this release has rolled the segment. Otherwise it is suspect while nothing shows a compaction, until a peer confirms or fills it.
 
 use ottla_protocol::ids::Offset;
 
-use super::{Cursor, Damage, DamageKind, Extent};
+use super::cursor::Fault;
+use super::{Cursor, DamageKind, Extent};
 use crate::error::StorageError;
-use crate::location::{LogLocation, ext};
+use crate::location::LogLocation;
 use crate::log::Log;
-use crate::segment::can_reach;
+use crate::segment::{Segment, can_reach};
 
 impl Extent {
     /// Whether the offsets from `end_of_batches` on need an explanation, if the log is dense.
-    pub(super) fn suspects_gap_from(&self, end_of_batches: Offset) -> bool {
+    pub(crate) fn suspects_gap_from(&self, end_of_batches: Offset) -> bool {
         end_of_batches < self.end
             && !self.is_active
             && !self.is_end_confirmed
@@ -23,16 +24,51 @@ impl Extent {
 
 impl Cursor {
     /// Describes the gap that follows a cursor at the end of its segment.
-    pub(super) fn gap(&self, loc: &LogLocation, kind: DamageKind) -> StorageError {
-        let Self { extent, position, expected: offset, .. } = *self;
-        let what =
-            format!("the records up to the next segment at offset {} are missing", extent.end);
-        let path = loc.path(extent.base, ext::LOG);
-        StorageError::Damaged(Box::new(Damage { path, position, offset, kind, what }))
+    pub(crate) fn gap(&self, loc: &LogLocation, kind: DamageKind) -> StorageError {
+        let end = self.extent.end;
+        let what = format!("the records up to the next segment at offset {end} are missing");
+        self.damage(loc, Fault { kind, what })
+    }
+}
+
+impl Segment {
+    /// Whether the gap behind `cursor`, which is at the end of this segment, is certainly a loss.
+    pub(crate) fn proves_gap(
+        &self,
+        loc: &LogLocation,
+        cursor: &Cursor,
+    ) -> Result<bool, StorageError> {
+        if cursor.extent.is_gapless {
+            return Ok(true);
+        }
+        let last_indexed = match self.last_indexed_offset(loc) {
+            Err(StorageError::Unreadable(_)) => Offset::NONE,
+            found => found?,
+        };
+        // A time index entry without a timestamp names the base offset of an empty segment.
+        Ok((cursor.expected..cursor.extent.end).contains(&last_indexed) && last_indexed > self.base)
+    }
+
+    /// Returns the largest offset in the indexes; -1 if there is none.
+    pub(crate) fn last_indexed_offset(&self, loc: &LogLocation) -> Result<Offset, StorageError> {
+        let by_position = self.index.last(loc)?.map(|entry| entry.offset);
+        let by_time = self.time_index.last(loc)?.map(|entry| entry.offset);
+        Ok(by_position.max(by_time).unwrap_or(Offset::NONE))
     }
 }
 
 impl Log {
+    /// Returns the offset above which this release has rolled all segments; `None` if opening the log finds that anyway.
+    #[must_use]
+    pub fn gapless_from(&self) -> Option<Offset> {
+        Some(self.trusted.gapless_from).filter(|from| *from < self.active_segment_base())
+    }
+
+    /// Restores [`Self::gapless_from`] in a log that no other program has changed since.
+    pub fn restore_gapless_from(&mut self, from: Offset) {
+        self.trusted.gapless_from = self.trusted.gapless_from.min(from);
+    }
+
     /// Whether every offset should have a record, as far as the settings and the batches show.
     pub(crate) fn is_dense(&self) -> bool {
         let topic = &self.settings.topic;
@@ -49,15 +85,8 @@ impl Log {
         if !is_at_end || !extent.suspects_gap_from(cursor.expected) {
             return Ok(());
         }
-        let last_indexed = match self.last_indexed_offset(at) {
-            Err(StorageError::Unreadable(_)) => Offset::NONE,
-            found => found?,
-        };
-        // A time index entry without a timestamp names the base offset of an empty segment.
-        let is_indexed =
-            (cursor.expected..extent.end).contains(&last_indexed) && last_indexed > extent.base;
-        let precedes_orphan = self.segments.get(at).is_some_and(|segment| segment.precedes_orphan);
-        if is_indexed || (precedes_orphan && self.is_dense()) {
+        let segment = self.segments.get(at).ok_or_else(|| self.no_segment())?;
+        if segment.proves_gap(&self.loc, &Cursor { extent, ..*cursor })? {
             return Err(cursor.gap(&self.loc, DamageKind::Missing));
         }
         if self.is_dense() { Err(cursor.gap(&self.loc, DamageKind::Gap)) } else { Ok(()) }

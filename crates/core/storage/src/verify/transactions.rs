@@ -39,10 +39,7 @@ impl<P: Copy> Transactions<P> {
         let Some(header) = is_relevant.filter(|_| !entry.is_empty()) else { return Ok(None) };
         let producer_id = header.producer_id;
         if !header.is_control() {
-            self.open.entry(producer_id).or_insert_with(|| {
-                self.open_below += usize::from(entry.base_offset < self.bound);
-                (entry.base_offset, place)
-            });
+            self.begin(producer_id, entry.base_offset, place);
             return Ok(None);
         }
         let payload =
@@ -56,6 +53,14 @@ impl<P: Copy> Transactions<P> {
             self.aborted.extend(is_abort.then_some(txn));
         }
         Ok(is_abort.then_some(producer_id))
+    }
+
+    /// Opens a producer's transaction, unless it has one.
+    pub(crate) fn begin(&mut self, producer_id: ProducerId, first_offset: Offset, place: P) {
+        self.open.entry(producer_id).or_insert_with(|| {
+            self.open_below += usize::from(first_offset < self.bound);
+            (first_offset, place)
+        });
     }
 
     /// Makes [`Self::awaits_marker`] ignore the transactions that begin at or above `bound`.
@@ -74,6 +79,11 @@ impl<P: Copy> Transactions<P> {
     pub(crate) fn give_up(&mut self) {
         self.open.retain(|_, (first, _)| *first >= self.bound);
         self.open_below = 0;
+    }
+
+    /// The first offset whose outcome is unknown.
+    pub(crate) fn first_open_offset(&self) -> Option<Offset> {
+        self.open.values().map(|(first, _)| *first).min()
     }
 
     /// The place of the first batch whose outcome is unknown.

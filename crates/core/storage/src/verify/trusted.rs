@@ -19,7 +19,7 @@ const BLOCKED_FOR: Duration = Duration::from_secs(1);
 /// The most checked spans of a log. A reader whose span is dropped only needs another check.
 const CHECKED_MAX: usize = 1024;
 
-/// A log's verified ranges and failed checks. They are kept only in memory.
+/// What a log knows about its intact and its damaged parts.
 #[derive(Default)]
 pub(crate) struct Trusted {
     /// Counts the changes of stored batches, other than appends.
@@ -34,6 +34,12 @@ pub(crate) struct Trusted {
     pub(crate) was_compacted: bool,
     /// Whether no peer could decide between a batch and the leader epoch checkpoint.
     pub(crate) ignores_epochs: bool,
+    /// See [`Log::gapless_from`].
+    pub(crate) gapless_from: Offset,
+    /// The start of a replay of the producer state that has passed damage.
+    pub(crate) unreplayed_from: Option<Offset>,
+    /// See [`Log::has_replaced_segments`].
+    pub(crate) has_replaced_segments: bool,
 }
 
 /// A check that verified nothing.
@@ -65,9 +71,11 @@ impl Log {
 impl Trusted {
     /// Forgets all spans. Call this whenever stored batches or their positions change.
     pub(crate) fn on_rewrite(&mut self) {
-        let Self { was_compacted, ignores_epochs, .. } = *self;
-        let rewrites = self.rewrites.wrapping_add(1);
-        *self = Self { rewrites, was_compacted, ignores_epochs, ..Self::default() };
+        self.rewrites = self.rewrites.wrapping_add(1);
+        self.appended.clear();
+        self.recent_aborts.clear();
+        self.checked.clear();
+        self.blocked.clear();
     }
 
     pub(crate) fn on_append(&mut self, batch: Span, now: Monotonic) {

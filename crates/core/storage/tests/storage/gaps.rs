@@ -120,7 +120,7 @@ fn the_cleaner_does_not_merge_overlapping_segments() {
     let mut work =
         crate::compaction::start(&mut log, &crate::compact_rules::ALWAYS, None, 0).unwrap();
     let error = (0..100).find_map(|_| work.step(1 << 20).err()).unwrap();
-    assert!(error.to_string().contains("the batch at offset 5 overlaps"), "{error}");
+    assert!(error.to_string().contains("offset 7 is out of order, expected below 5"), "{error}");
 }
 
 #[test]

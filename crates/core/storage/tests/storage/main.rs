@@ -19,6 +19,7 @@ mod compact_swap;
 mod consumer_reads;
 mod crash;
 mod crash_recovery;
+mod damage;
 mod dirs;
 mod flush;
 mod gaps;

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use ottla_protocol::ids::{Monotonic, Offset};
 use ottla_protocol::records::BatchOptions;
-use ottla_storage::{Audience, Log, LogDisk, LogSlice, ReadError, ReadPolicy, StorageError};
+use ottla_storage::{
+    Audience, Log, LogDisk, LogSettings, LogSlice, OpenLog, ReadError, ReadPolicy, StorageError,
+};
 use ottla_testkit::MemDisk;
 
 use crate::common::*;
@@ -24,8 +26,12 @@ impl ReadPolicy for Verifying {
 
 /// Opens the log again, so that it trusts no batch.
 fn reopen(disk: &MemDisk) -> Log {
+    open_verifying(disk, small_compacted(), clean())
+}
+
+pub(crate) fn open_verifying(disk: &MemDisk, settings: LogSettings, options: OpenLog) -> Log {
     let disk = LogDisk::from(Arc::new(disk.clone())).verifying(Arc::new(Verifying));
-    Log::open(disk, DIR.into(), small_compacted(), clean()).unwrap().0
+    Log::open(disk, DIR.into(), settings, options).unwrap().0
 }
 
 /// Reads after at most one check.

@@ -236,14 +236,17 @@ impl RemoteLogManager {
             }
             self.abandon(&attempt);
         }
-        let SegmentAudit { transactions, missing_from, max_timestamp } = local.audit()?;
-        // If a follower lacks the same offsets, compaction has removed them.
-        let missing =
-            if missing_from.is_some() && partition.is_leader() { missing_from } else { None };
-        let corruption =
-            missing.map(|first| format!("it lacks the offsets {first} to {}", local.next.plus(-1)));
+        let SegmentAudit { transactions, missing_from, wrong_epoch_at, max_timestamp } =
+            local.audit()?;
+        missing_from.or(wrong_epoch_at).into_iter().for_each(|at| partition.report_damage(at));
+        let missing = missing_from
+            .map(|first| format!("it lacks the offsets {first} to {}", local.next.plus(-1)));
+        let wrong_epoch =
+            wrong_epoch_at.map(|at| format!("the batch at offset {at} has a wrong leader epoch"));
+        // If a follower has the same finding, the segment is as it should be.
+        let corruption = missing.or(wrong_epoch).filter(|_| partition.is_leader());
         let index_corruption =
-            transactions.is_some().then_some("its transaction index is incomplete");
+            transactions.is_some().then_some("its transaction index is incomplete or wrong");
         if let Some(cause) = corruption.as_deref().or(index_corruption) {
             tracing::warn!(partition = %name, "the segment at offset {} is corrupt: {cause}", local.base);
         }
@@ -259,7 +262,7 @@ impl RemoteLogManager {
             epochs: candidate.epochs.clone(),
             size_bytes: local.size_bytes,
             custom_metadata: None,
-            is_txn_index_empty: !local.has_aborts && transactions.is_none(),
+            is_txn_index_empty: transactions.as_ref().map_or(!local.has_aborts, Bytes::is_empty),
             state: SegmentState::CopyStarted,
         };
         let segment = Arc::new(self.exempt_from_delay(segment));
@@ -334,7 +337,11 @@ impl RemoteLogManager {
         };
         let indexes = match local.read_indexes() {
             Ok(indexes) => SegmentIndexes {
-                transactions: attempt.transactions.clone().or(indexes.transactions),
+                transactions: attempt
+                    .transactions
+                    .clone()
+                    .or(indexes.transactions)
+                    .filter(|it| !it.is_empty()),
                 ..indexes
             },
             Err(error) => {

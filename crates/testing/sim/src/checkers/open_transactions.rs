@@ -24,7 +24,9 @@ impl Producers {
             position: (log.epoch_at(offsets.log_end.plus(-1)), offsets.log_end),
             open: log.producers().map(|it| (it.producer_id, it.txn_first_offset)).collect(),
         });
-        state.ok()
+        // Such a replica serves nothing behind its damage, and rebuilds this state after the repair.
+        let awaits_repair = replica.with_replica(|log, _| log.has_unreplayed_batches()).ok()?;
+        state.ok().filter(|_| !awaits_repair)
     }
 
     /// A transaction that is open here although `other` has ended it. A replica that began its log at the log start

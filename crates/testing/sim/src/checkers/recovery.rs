@@ -185,8 +185,8 @@ impl Simulation {
         if let Some(broker) = image.brokers().find(|broker| !broker.is_active()) {
             return Some(format!("broker {} is fenced or shutting down", broker.id));
         }
-        if let Some(throttle) = self.remaining_throttle() {
-            return Some(throttle);
+        if let Some(pending) = self.remaining_throttle().or_else(|| self.remaining_damage()) {
+            return Some(pending);
         }
         image.topics().find_map(|topic| {
             topic.partitions().find_map(|(index, partition)| {

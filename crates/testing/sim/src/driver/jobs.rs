@@ -71,10 +71,12 @@ impl Simulation {
     }
 
     fn end_job(&mut self, id: NodeId, key: JobQueueKey) {
+        let is_damaged = self.has_log_damage(id);
+        let had_read_errors = self.faults.unreadable_nodes.contains(&id);
         let process = self.machines[id].running();
         let may_scrub = matches!(key.1, JobSequence::Cleanup(_));
-        if may_scrub && process.broker.scrub_status().corrupt_batches > 0 {
-            // Faults make reads fail, but none changes the bytes of a recovered log.
+        if may_scrub && !is_damaged && process.broker.scrub_status().corrupt_batches > 0 {
+            // Other faults make reads fail, but none changes the bytes of a recovered log.
             let mut issues = process.broker.health_issues().into_iter();
             let is_false = |issue: &HealthIssue| {
                 matches!(issue.cause.name(), "corrupt-batch" | "stale-metadata" | "unopened-log")
@@ -86,7 +88,9 @@ impl Simulation {
                 self.model.violate(ViolationKind::RecordCorrupt.with(issue.message));
             }
         }
-        if self.model.archive.counts.damaged_disks == 0 && process.broker.repair_count() > 0 {
+        let may_repair =
+            is_damaged || had_read_errors || self.model.archive.counts.damaged_disks > 0;
+        if !may_repair && process.broker.repair_count() > 0 {
             self.model.violate(
                 ViolationKind::RecordCorrupt.with(format!("{id} has repaired an undamaged log")),
             );

@@ -254,6 +254,7 @@ impl Simulation {
         self.forget_interrupted_moves(id);
         self.damage_files(id);
         self.damage_metadata(id);
+        self.damage_logs(id);
         if self.topology.deletes_quorum_state {
             self.delete_quorum_state(id);
         }

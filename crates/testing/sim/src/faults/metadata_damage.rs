@@ -4,8 +4,8 @@ use std::path::Path;
 
 use ottla_storage::Disk;
 use ottla_storage::dirs::METADATA_LOG;
-use ottla_testkit::{MemDisk, Rng};
 
+use super::change::Change;
 use crate::driver::Simulation;
 use crate::driver::machine::Machine;
 use crate::topology::NodeId;
@@ -13,17 +13,6 @@ use crate::{Mutation, ViolationKind};
 
 /// The end of the name of the file that says up to where the log was synced.
 const EVIDENCE: &str = "-synced-end.checkpoint.part";
-
-#[derive(Debug, Clone, Copy)]
-enum Change {
-    /// One bit anywhere in the file.
-    Bit,
-    /// One bit of a batch's base offset, length or leader epoch, which no CRC covers.
-    HeaderBit,
-    Zeroed,
-    Shortened,
-    Deleted,
-}
 
 impl Simulation {
     /// May damage a voter that is about to start, at most once per run.
@@ -53,12 +42,11 @@ impl Simulation {
             return;
         }
         let path = self.rng.pick(&paths).clone();
-        let changes =
-            [Change::Bit, Change::HeaderBit, Change::Zeroed, Change::Shortened, Change::Deleted];
-        let change = *self.rng.pick(&changes);
+        let change = Change::draw(&mut self.rng);
         self.trace.note(self.now, format_args!("fault {change:?} in {path} on {id}"));
         self.faults.damaged_voter = Some(id);
-        change.apply(&disk, &path, &mut self.rng);
+        let changed = change.of(&disk.get(&path).expect("a listed file"), &mut self.rng);
+        Change::store(&disk, &path, changed.as_deref());
     }
 
     /// Checks that a node that has started reports no damage, unless it had some.
@@ -88,26 +76,5 @@ impl Simulation {
             && !has_other_fault
             && self.clients.has_workload
             && others.all(|other| self.machines[other].process.is_some())
-    }
-}
-
-impl Change {
-    fn apply(self, disk: &MemDisk, path: &str, rng: &mut Rng) {
-        let mut bytes = disk.get(path).expect("a listed file");
-        let at = rng.below(bytes.len() as u64) as usize;
-        match self {
-            Self::Bit => bytes[at] ^= 1 << rng.below(8),
-            Self::HeaderBit => {
-                let sizes = ottla_protocol::records::batches(&bytes).flatten().map(|it| it.size());
-                let starts = sizes.scan(0, |end, size| Some(std::mem::replace(end, *end + size)));
-                let start = starts.take_while(|start| *start <= at).last().unwrap_or(0);
-                let at = (start + rng.below(16) as usize).min(bytes.len() - 1);
-                bytes[at] ^= 1 << rng.below(8);
-            }
-            Self::Zeroed => bytes[at..].iter_mut().take(512).for_each(|byte| *byte = 0),
-            Self::Shortened => bytes.truncate(at),
-            Self::Deleted => return disk.remove_file(Path::new(path)).expect("a working disk"),
-        }
-        disk.put(path, &bytes);
     }
 }

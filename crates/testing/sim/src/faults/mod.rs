@@ -1,23 +1,26 @@
 //! Injects faults and ends them.
 
 mod busy;
+mod change;
 mod correlated;
 pub(crate) mod disaster;
 mod edge_cases;
 mod file_damage;
+pub(crate) mod log_damage;
 mod metadata_damage;
 pub(crate) mod rejection;
 pub(crate) mod schedule;
 pub(crate) mod tiered;
 mod wrong_store;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use ottla_storage::Disk;
 
 use self::correlated::Expectation;
 use self::file_damage::PendingDamage;
+use self::log_damage::LogDamage;
 use self::schedule::{Fault, FaultKind, Trigger, Variant};
 use self::tiered::TieredFault;
 use crate::clients::admin::voters::VoterAdmin;
@@ -55,6 +58,9 @@ pub(crate) struct Faults {
     armed: Vec<Fault>,
     pub(crate) tiered_fault: Option<TieredFault>,
     pending_damage: BTreeMap<NodeId, PendingDamage>,
+    pub(crate) log_damage: Vec<LogDamage>,
+    /// The nodes whose disks have failed reads.
+    pub(crate) unreadable_nodes: BTreeSet<NodeId>,
     has_wiped_voter: bool,
     /// The voter whose metadata log was damaged.
     damaged_voter: Option<NodeId>,
@@ -87,6 +93,9 @@ impl Simulation {
         faults.extend(edge_cases::draw(self.topology, &mut self.rng));
         if self.topology.has_rejected_node {
             rejection::add(&mut faults, self.topology, &mut self.rng);
+        }
+        if self.topology.edge_cases.has_log_damage {
+            log_damage::add(&mut faults, self.topology, &mut self.rng);
         }
         for (at, fault) in faults {
             self.faults.until = self.faults.until.max(at + AFTERMATH);
@@ -197,6 +206,7 @@ impl Simulation {
                 let fault = match kind {
                     K::HungDisk => DiskFault::Hung(dir),
                     K::FailedDisk if self.topology.edge_cases.has_read_errors => {
+                        self.faults.unreadable_nodes.insert(id);
                         *self.rng.pick(&[DiskFault::Unreadable(dir), DiskFault::BadSector(dir)])
                     }
                     K::FailedDisk => DiskFault::Failed(dir),

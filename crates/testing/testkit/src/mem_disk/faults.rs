@@ -165,6 +165,7 @@ pub(super) struct Faults {
     rules: Vec<Fault>,
     /// The glob of the files and the position of each bad sector.
     pub(super) bad_sectors: Vec<(String, u64)>,
+    pub(super) replaces_sectors: bool,
     pub(super) ignored_file_syncs: Vec<String>,
     pub(super) ignored_dir_syncs: Vec<String>,
     pub(super) ignored_tree_syncs: Vec<String>,
@@ -215,6 +216,14 @@ impl Faults {
             log.push(OpRecord { kind, path: path.to_owned(), detail: detail.to_owned(), ok });
         }
         verdict
+    }
+
+    /// Ends the faults of the sectors whose whole pages a write covers, if the disk replaces sectors.
+    pub(super) fn replace_sectors(&mut self, path: &str, position: u64, len: u64) {
+        let is_covered = |bad: u64| position <= bad - bad % 4096 && (bad | 4095) < position + len;
+        if self.replaces_sectors {
+            self.bad_sectors.retain(|(glob, bad)| !(is_covered(*bad) && matches(glob, path)));
+        }
     }
 
     /// Fails if a read of `len` bytes at `position` covers a bad sector.

@@ -336,6 +336,33 @@ fn a_segment_is_dumped_with_its_records_and_damage_is_found() {
 }
 
 #[test]
+fn a_discard_lists_a_corrupt_batch_and_removes_it_only_when_asked() {
+    let topic = fresh("discarded");
+    ok(&format!("topic create {topic}"));
+    for value in ["first", "second", "third"] {
+        ok(&format!("topic produce {topic} {value}"));
+    }
+    let (served, name) = (node().dir.join(format!("{topic}-0")), "00000000000000000000.log");
+    let (code, error) = fails(&format!("log discard {} --execute", served.display()));
+    assert_eq!((code, error.contains("stop it first")), (1, true), "{error}");
+
+    let dir = scratch("discard").join("orders-0");
+    std::fs::create_dir_all(&dir).unwrap();
+    let mut bytes = std::fs::read(served.join(name)).unwrap();
+    let position = bytes.windows(6).position(|it| it == b"second").unwrap();
+    bytes[position] ^= 1;
+    std::fs::write(dir.join(name), &bytes).unwrap();
+    let discard = format!("log discard {}", dir.display());
+    assert!(ok(&discard).contains("Would discard offsets 1 to 1"));
+    assert_eq!(std::fs::read(dir.join(name)).unwrap(), bytes);
+
+    assert!(ok(&format!("{discard} --execute")).contains("Discarded offsets 1 to 1"));
+    let dump = ok(&format!("log dump {} -r", dir.join(name).display()));
+    assert!(dump.contains("first") && dump.contains("third") && !dump.contains("econd"), "{dump}");
+    assert!(ok(&discard).contains("no corrupt or missing batches"));
+}
+
+#[test]
 fn the_internal_logs_are_decoded() {
     let (topic, group) = (fresh("decoded"), fresh("decoders"));
     ok(&format!("topic create {topic}"));

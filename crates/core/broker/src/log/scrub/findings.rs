@@ -192,7 +192,7 @@ fn read_again(
     match partition.with_replica(|log, _| log.begin_scrub(location.segment)) {
         Ok(ScrubStart::Ready(segment)) => {
             let found = segment.recheck(location);
-            if matches!(&found, Recheck::Corrupt(corrupt) if !corrupt.is_unreadable) {
+            if matches!(found, Recheck::Corrupt(_)) {
                 partition.report_damage(location.first_offset);
             }
             found
@@ -217,12 +217,7 @@ fn message(partition: &Partition, batches: &Batches) -> Option<String> {
     let (position, first_offset) = (location.position, location.first_offset);
     Some(format!(
         "{name} has a corrupt batch in {} at position {position}, which affects offsets \
-         {first_offset} to {last_offset}: {reason}{more}. {ADVICE}. Without any intact copy, restore these \
-         records from a backup, and move each group past them with `ottla group reset GROUP \
-         --topic={}:{} --to offset:{} --execute`",
+         {first_offset} to {last_offset}: {reason}{more}. {ADVICE}",
         path.display(),
-        name.topic,
-        name.index,
-        last_offset.plus(1),
     ))
 }

@@ -178,7 +178,7 @@ fn with_unevenly_compacted_replicas(replicas: &[i32]) -> Cluster {
     cluster.compact();
     assert_eq!(cluster.leader("t"), 2);
     assert_eq!(cluster.stored(2, "deleted"), [true, false]);
-    assert_eq!(cluster.stored(3, "deleted"), [false; 0]);
+    assert_eq!([2, 3].map(|id| cluster.stored(id, "deleted").len()), [2, 0]);
     cluster
 }
 
@@ -399,4 +399,72 @@ fn a_first_copy_starts_again_if_its_leader_has_rebuilt_its_log_meanwhile() {
     cluster.start_node(4);
     cluster.await_isr(4);
     assert!(!cluster.has_value(4, "deleted"));
+}
+
+/// Returns a cluster in which node 2 leads, and has a corrupt value that the other replicas have compacted.
+fn with_damage_that_no_peer_has(replicas: &[i32], min_isr: &str) -> Cluster {
+    let mut cluster = Cluster::stopped(4, 1);
+    cluster.overrides.push((2, "log.cleaner.threads", "0"));
+    let mut cluster = start_stopped(cluster, replicas);
+    cluster.configure((2, "t"), &[("min.insync.replicas", min_isr)]);
+    cluster.write_key("kept", true);
+    cluster.write_key("deleted", true);
+    cluster.write_key("deleted", false);
+    cluster.compact();
+    assert_eq!(cluster.stored(3, "deleted"), [false; 0]);
+    cluster.run_for(31_000);
+    corrupt_first_segment(&cluster, 2, 1500);
+    cluster.replica(2, "t").report_damage(Offset(1));
+    cluster
+}
+
+fn corrupt_first_segment(cluster: &Cluster, id: usize, position: usize) {
+    let (disk, path) = (&cluster.disks[id - 1], format!("/data/t-0/{:020}.log", 0));
+    let mut bytes = disk.get(&path).unwrap();
+    bytes[position] ^= 1;
+    disk.put(&path, &bytes);
+}
+
+fn has_replaced_segments(cluster: &Cluster) -> bool {
+    cluster.disks[1].tree().iter().any(|path| path.ends_with(".replaced"))
+}
+
+#[test]
+fn a_damaged_replica_that_is_compacted_differently_leaves_the_isr_and_makes_a_new_copy() {
+    let mut cluster = with_damage_that_no_peer_has(&[2, 3, 4], "2");
+    cluster.holds = |from, call| from == 2 && is_replica_fetch(call);
+    while !has_replaced_segments(&cluster) {
+        cluster.until(|cluster| !cluster.held.is_empty(), "fetching");
+        assert!(cluster.node(2).world.now().monotonic.0 < 120_000_000, "no new copy begins");
+        for (from, call) in std::mem::take(&mut cluster.held) {
+            cluster.transmit(Link::of(from, &call), call);
+        }
+        cluster.step(10);
+    }
+    assert!(cluster.leader("t") != 2 && cluster.isr("t").len() == 2);
+
+    cluster.holds = |_, _| false;
+    cluster.fail_held(CallError::NoAnswer);
+    cluster.await_isr(2);
+    cluster.until(|cluster| !has_replaced_segments(cluster), "without the old log");
+    assert_eq!((cluster.stored(2, "kept"), cluster.stored(2, "deleted")), (vec![true], vec![]));
+    cluster.run_for(11_000);
+    assert_eq!(
+        (cluster.node(2).broker.repair_count(), cluster.issues(2, "corrupt-batch")),
+        (1, vec![])
+    );
+}
+
+#[test]
+fn a_damaged_replica_keeps_its_log_without_a_spare_isr_member_or_an_undamaged_peer() {
+    for (min_isr, obstacle) in [("2", "the minimum ISR"), ("1", "broker 3 ")] {
+        let mut cluster = with_damage_that_no_peer_has(&[2, 3], min_isr);
+        if min_isr == "1" {
+            [2, 3].into_iter().for_each(|id| corrupt_first_segment(&cluster, id, 100));
+        }
+        cluster.run_for(20_000);
+        assert_eq!((cluster.node(2).broker.repair_count(), cluster.isr("t").len()), (0, 2));
+        let issues = cluster.issues(2, "corrupt-batch");
+        assert!(issues[0].contains(obstacle), "{issues:?}");
+    }
 }

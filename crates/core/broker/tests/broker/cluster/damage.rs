@@ -171,3 +171,49 @@ fn an_operator_can_disable_the_verification_to_salvage_a_corrupt_batch() {
     cluster.configure((4, "2"), &[("ottla.log.verify.reads", "false")]);
     assert!(cluster.consume_from(2) == (cluster.log_bytes(2), 0));
 }
+
+#[test]
+fn replicas_that_crash_with_damage_in_their_active_segments_lose_nothing() {
+    let mut cluster = start(&BROKERS);
+    let original = cluster.log_bytes(2);
+    cluster.run_for(61_000); // For the checkpoint of the recovery points.
+    for (at, id) in BROKERS.into_iter().enumerate() {
+        cluster.kill(id);
+        cluster.change_segment(id, 3, |bytes| {
+            let position = at * bytes.len() / 3 + 100;
+            bytes[position] ^= 1;
+        });
+    }
+    cluster.start_nodes(BROKERS);
+    cluster.until(|cluster| cluster.isr("t").len() == 3, "in sync");
+    cluster.run_for(5000);
+    for id in BROKERS {
+        assert!(cluster.consume_from(id) == (original.clone(), 0), "broker {id}");
+    }
+}
+
+#[test]
+fn an_only_replica_skips_no_segment_that_is_lost_with_its_indexes() {
+    let mut cluster = start(&[2]);
+    cluster.node(2).broker.shut_down();
+    cluster.kill(2);
+    let prefix = cluster.segments(2).swap_remove(0).1;
+    let is_second_segment = |path: &String| path.starts_with(&format!("/data/t-0/{:020}.", 3));
+    for path in cluster.disks[1].tree().into_iter().filter(is_second_segment) {
+        cluster.disks[1].remove_file(Path::new(&path)).unwrap();
+    }
+    cluster.start_node(2);
+    cluster.until(|cluster| cluster.leader("t") == 2, "led");
+    assert!(cluster.consume_from(2) == (prefix, ErrorCode::CorruptMessage.code()));
+}
+
+#[test]
+fn a_bad_sector_is_rewritten_from_another_replica() {
+    let mut cluster = start(&[2, 3]);
+    let (original, (path, _)) = (cluster.log_bytes(3), cluster.segments(3).swap_remove(1));
+    cluster.disks[2].break_sector_until_written(&path, 500);
+    assert!(cluster.consume_from(3) == (original.clone(), 0));
+    assert!(cluster.log_bytes(3) == original);
+    cluster.run_for(2000);
+    assert_eq!((cluster.repair_count(3), cluster.issues(3, "corrupt-batch")), (1, Vec::new()));
+}

@@ -127,7 +127,9 @@ impl ReassignmentAdmin {
             3 | 4 if self.topology.log_dirs().len() > 1 => self.move_replicas(cx, partition),
             _ => {
                 let count = cx.rng.between(min_isr as u64, brokers.min(replicas + 1) as u64);
-                self.reassign(cx, &partition, count);
+                // Fewer replicas may leave only the damaged one.
+                let has_damage = self.topology.edge_cases.has_log_damage;
+                self.reassign(cx, &partition, if has_damage { replicas as u64 } else { count });
             }
         }
     }

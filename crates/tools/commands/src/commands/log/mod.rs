@@ -1,5 +1,6 @@
-//! `ottla log dump`: prints the files of a log directory.
+//! `ottla log`: prints the files of a log directory, and discards damage.
 
+mod discard;
 mod files;
 mod segment;
 
@@ -37,6 +38,9 @@ enum Command {
     /// Print the contents of segments, indexes, snapshots and checkpoints
     #[command(after_help = EXAMPLES)]
     Dump(DumpArgs),
+    /// Remove corrupt or missing batches of which no replica has an intact copy
+    #[command(after_help = discard::EXAMPLES)]
+    Discard(discard::DiscardArgs),
 }
 
 #[derive(Debug, clap::Args)]
@@ -59,9 +63,12 @@ struct DumpArgs {
 }
 
 pub(crate) fn run(args: LogArgs) -> Outcome {
-    let LogArgs { output, command: Command::Dump(args) } = args;
-    let mut out = Out::new(output);
-    dump(&args, &mut out).and(out.flush())
+    let mut out = Out::new(args.output);
+    let outcome = match &args.command {
+        Command::Dump(args) => dump(args, &mut out),
+        Command::Discard(args) => discard::run(args, &mut out),
+    };
+    outcome.and(out.flush())
 }
 
 fn dump(args: &DumpArgs, out: &mut Out) -> Outcome {

@@ -32,6 +32,8 @@ struct Follower {
     broker_epoch: i64,
     /// Whether the client has ClusterAction.
     is_authorized: bool,
+    /// The damaged partitions of which the follower asks for a new copy.
+    new_copies: Vec<PartitionId>,
 }
 
 pub(super) fn handle(
@@ -41,7 +43,7 @@ pub(super) fn handle(
 ) -> Reply<FetchResponse> {
     let broker_epoch = request.replica_state.replica_epoch;
     let is_authorized = ctx.authorize(Operation::ClusterAction, Resource::Cluster);
-    let rules = Follower { id, broker_epoch, is_authorized };
+    let rules = Follower { id, broker_epoch, is_authorized, new_copies: Vec::new() };
     let authorized_follower = is_authorized.then_some((id, broker_epoch));
     let mut fetch = match DelayedFetch::begin(ctx, request, rules, authorized_follower) {
         Ok(fetch) => fetch,
@@ -53,7 +55,7 @@ pub(super) fn handle(
         fetch.discard_new_session(ctx);
     }
     if is_authorized && ctx.image.broker(id).is_some() {
-        ctx.replicas.unreadable_followers().receive(id, request);
+        fetch.rules.new_copies = ctx.replicas.unreadable_followers().receive(id, request);
     }
     let followers = ctx.replicas.followers();
     let now = ctx.now.monotonic;
@@ -123,6 +125,7 @@ impl FetchRules for Follower {
         let want = &target.want;
         let is_stalled = want.bytes_max == STALLED_FETCH_BYTES;
         let is_first_read = target.is_outside_isr.is_none();
+        let wants_new_copy = self.new_copies.contains(&id);
         let fetched = partition.locked(|locked| {
             if let Some(waiter) = waiter {
                 locked.on_append(waiter);
@@ -142,6 +145,11 @@ impl FetchRules for Follower {
                 }
                 target.is_outside_isr = Some(self.record_fetch(ctx, locked, id, want)?);
                 locked.track_idle_fetches(self.id, target.idle_fetches.as_ref());
+                if wants_new_copy
+                    && let Some(restart) = self.begin_new_copy(ctx, locked, id, want)?
+                {
+                    return Ok(restart);
+                }
             }
             if target.is_outside_isr == Some(true) {
                 target.is_catching_up = !locked.waits_for(self.id);
@@ -164,7 +172,9 @@ impl FetchRules for Follower {
         });
         match target.is_outside_isr {
             // Update the ISR if the follower is healthy but outside it, or is inside it but cannot store records.
-            Some(is_outside_isr) if is_first_read && is_outside_isr != is_stalled => {
+            Some(is_outside_isr)
+                if is_first_read && (is_outside_isr != is_stalled || wants_new_copy) =>
+            {
                 ctx.replicas.maybe_update_isr(id, ctx.now);
             }
             // The fetch was not recorded, and comes from a broker that is not a replica.
@@ -196,6 +206,7 @@ impl FetchRules for Follower {
             && target.is_outside_isr == Some(false)
             && target.want.bytes_max != STALLED_FETCH_BYTES
             && !lags_log_start(target, offsets)
+            && self.new_copies.is_empty()
     }
 
     /// A parked fetch would keep the follower from listing a partition that this broker has begun to lead.
@@ -275,6 +286,25 @@ impl Follower {
         }
         // An eligible leader replica has all committed records too.
         ctx.image.partition(topic, index).is_some_and(|state| !state.elr.contains(&self.id))
+    }
+
+    /// Lets a follower leave the ISR. Once it is not electable, returns the response that makes it set its log aside.
+    fn begin_new_copy(
+        &self,
+        ctx: &Context<'_>,
+        partition: &mut LockedPartition<'_>,
+        (topic, index): PartitionId,
+        want: &FetchWant,
+    ) -> Result<Option<Fetched>, ErrorCode> {
+        let Some(last_epoch) = epoch(want.last_fetched_epoch) else { return Ok(None) };
+        let is_eligible =
+            ctx.image.partition(topic, index).is_none_or(|state| state.elr.contains(&self.id));
+        if !partition.on_new_copy_request(self.id) || is_eligible {
+            return Ok(None);
+        }
+        partition.on_follower_restart(self.id);
+        let offsets = partition.offsets(epoch(want.leader_epoch))?;
+        Fetched::divergence(want, (last_epoch, Offset::ZERO), offsets)
     }
 
     fn is_replica(&self, ctx: &Context<'_>, (topic, index): PartitionId) -> bool {

@@ -1,0 +1,237 @@
+//! Reads a whole log, and lists its losses and the transactions that were open at each of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerId, Timestamp};
+use ottla_protocol::records::{BATCH_HEADER_LEN, BatchHeader};
+
+use super::{Evidence, Loss};
+use crate::disk::OpenMode;
+use crate::epochs::EpochCache;
+use crate::error::{Context, StorageError};
+use crate::flush::{EPOCH_FILE, epoch_path};
+use crate::location::{LogLocation, ext, parse_name};
+use crate::marker::parse_marker;
+use crate::producers::TxnEnd;
+use crate::recovery::has_raised_base;
+use crate::resync::{ANY_OFFSET, Place, resume_after};
+use crate::scan::{Entry, SCAN_CHUNK, Scanner};
+use crate::segment::Segment;
+use crate::verify::{Cursor, Extent};
+
+/// The files of a log's directory, by the offsets in their names.
+#[derive(Default)]
+pub(super) struct Files {
+    /// The size of each segment.
+    segments: BTreeMap<Offset, u32>,
+    offset_indexes: BTreeSet<Offset>,
+    time_indexes: BTreeSet<Offset>,
+    pub(super) txn_indexes: BTreeSet<Offset>,
+    pub(super) snapshots: BTreeSet<Offset>,
+    has_epochs: bool,
+}
+
+/// A transaction whose marker may be among the offsets of a loss.
+pub(super) struct Interrupted {
+    /// The index of the loss.
+    pub(super) loss: usize,
+    pub(super) first_offset: Offset,
+    /// The transaction's last batch before the loss.
+    pub(super) last_batch: BatchHeader,
+    /// The producer's next intact marker.
+    pub(super) next_end: Option<TxnEnd>,
+}
+
+pub(super) struct Survey {
+    pub(super) files: Files,
+    pub(super) losses: Vec<Loss>,
+    pub(super) interrupted: Vec<Interrupted>,
+    /// The first offset and the last batch of each open transaction.
+    open: BTreeMap<ProducerId, (Offset, BatchHeader)>,
+    latest_epoch: LeaderEpoch,
+    evidence: Evidence,
+}
+
+impl Files {
+    fn list(loc: &LogLocation) -> Result<Self, StorageError> {
+        let mut files = Self::default();
+        for entry in loc.disk.list(&loc.dir).context("list", &loc.dir)? {
+            files.has_epochs |= entry.name == EPOCH_FILE;
+            let Some((base, kind)) = parse_name(&entry.name) else { continue };
+            let size = u32::try_from(entry.len).unwrap_or(u32::MAX);
+            match kind {
+                ext::LOG => drop(files.segments.insert(base, size)),
+                ext::INDEX => drop(files.offset_indexes.insert(base)),
+                ext::TIME_INDEX => drop(files.time_indexes.insert(base)),
+                ext::TXN_INDEX => drop(files.txn_indexes.insert(base)),
+                ext::SNAPSHOT => drop(files.snapshots.insert(base)),
+                _ if kind.ends_with(".swap") => {
+                    let what = "a compaction is incomplete; start and stop the broker".to_owned();
+                    return Err(StorageError::Corrupt { path: loc.dir.join(&entry.name), what });
+                }
+                _ => {}
+            }
+        }
+        Ok(files)
+    }
+
+    pub(super) fn read_epochs(&self, loc: &LogLocation) -> Result<EpochCache, StorageError> {
+        let path = epoch_path(loc);
+        let bytes = if self.has_epochs { loc.read(&path)? } else { Vec::new() };
+        EpochCache::parse(&String::from_utf8_lossy(&bytes)).map_err(|why| {
+            let what = format!("{why}; start and stop the broker, which rebuilds the file");
+            StorageError::Corrupt { path, what }
+        })
+    }
+}
+
+impl Survey {
+    pub(super) fn run(loc: &LogLocation, evidence: Evidence) -> Result<Self, StorageError> {
+        let mut survey = Self {
+            files: Files::list(loc)?,
+            losses: Vec::new(),
+            interrupted: Vec::new(),
+            open: BTreeMap::new(),
+            latest_epoch: LeaderEpoch::NONE,
+            evidence,
+        };
+        let mut segments = survey.files.segments.clone().into_iter().peekable();
+        while let Some((base, size)) = segments.next() {
+            let next = segments.peek().map(|(next, _)| *next);
+            let end = next.unwrap_or(ANY_OFFSET.end);
+            let is_gapless = evidence.gapless_from.is_some_and(|from| end > from);
+            let is_active = next.is_none();
+            let extent = Extent { base, end, size, is_active, is_end_confirmed: false, is_gapless };
+            survey.segment(loc, extent)?;
+        }
+        Ok(survey)
+    }
+
+    fn segment(&mut self, loc: &LogLocation, extent: Extent) -> Result<(), StorageError> {
+        let path = loc.path(extent.base, ext::LOG);
+        let file = loc.open(&path, OpenMode::Read)?;
+        let mut cursor = Cursor::at_start(extent);
+        loop {
+            let mut scanner = Scanner::new(&*file, cursor.position, extent.size, SCAN_CHUNK);
+            let fault = self.intact_run(&mut scanner, &mut cursor).context("read", &path)?;
+            let start = Place { position: cursor.position, offset: cursor.expected };
+            if self.evidence.recovery_point.is_some_and(|point| start.offset >= point) {
+                return Ok(());
+            }
+            let file_end = Place { position: extent.size, offset: extent.end };
+            let Some(cause) = fault else {
+                if self.is_proven_gap(loc, &cursor)? {
+                    self.add_loss(loc, extent.base, start..file_end, None);
+                }
+                return Ok(());
+            };
+            let resumed = resume_after(&*file, start, extent.size, extent.end);
+            let end = match (resumed.context("read", &path)?, self.evidence.recovery_point) {
+                (Some(resumed), _) => resumed,
+                (None, _) if !extent.is_active => file_end,
+                (None, Some(offset)) => Place { offset, ..file_end },
+                (None, None) => return Ok(()),
+            };
+            self.add_loss(loc, extent.base, start..end, Some(cause));
+            (cursor.position, cursor.expected) = (end.position, end.offset);
+        }
+    }
+
+    /// Passes the intact batches. Returns the fault of the batch at which `cursor` then stands.
+    fn intact_run(
+        &mut self,
+        scanner: &mut Scanner<'_>,
+        cursor: &mut Cursor,
+    ) -> io::Result<Option<String>> {
+        while !cursor.is_at_end() {
+            let before = *cursor;
+            match cursor.advance(scanner, &EpochCache::EMPTY, Offset::NONE)? {
+                Ok(entry) if self.has_raised_base(&entry, before.expected) => {
+                    *cursor = before;
+                    let (got, expected) = (entry.base_offset, before.expected);
+                    return Ok(Some(format!("offset {got} is out of order, expected {expected}")));
+                }
+                Ok(entry) => self.observe(scanner, before.position, &entry)?,
+                Err(fault) => {
+                    *cursor = before;
+                    return Ok(Some(fault.what));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Only the recovery point confirms the base offset of a log's last batch.
+    fn has_raised_base(&self, entry: &Entry, expected: Offset) -> bool {
+        self.evidence.recovery_point.is_some_and(|point| has_raised_base(entry, expected, point))
+    }
+
+    fn observe(
+        &mut self,
+        scanner: &mut Scanner<'_>,
+        position: u32,
+        entry: &Entry,
+    ) -> io::Result<()> {
+        self.latest_epoch = entry.leader_epoch;
+        let Some(header) = entry.header.filter(|it| it.is_transactional() && !entry.is_empty())
+        else {
+            return Ok(());
+        };
+        if !header.is_control() {
+            self.open.entry(header.producer_id).or_insert((entry.base_offset, header)).1 = header;
+            return Ok(());
+        }
+        let payload = scanner.read_entry(position, entry)?.get(BATCH_HEADER_LEN..);
+        let Some(marker) = parse_marker(&header, payload.unwrap_or_default()) else {
+            return Ok(());
+        };
+        self.open.remove(&marker.producer_id);
+        for txn in &mut self.interrupted {
+            if txn.last_batch.producer_id == marker.producer_id {
+                txn.next_end.get_or_insert(marker.end);
+            }
+        }
+        Ok(())
+    }
+
+    fn is_proven_gap(&self, loc: &LogLocation, cursor: &Cursor) -> Result<bool, StorageError> {
+        let Cursor { extent, expected, .. } = *cursor;
+        if !extent.suspects_gap_from(expected) {
+            return Ok(false);
+        }
+        let Files { offset_indexes, time_indexes, .. } = &self.files;
+        let has_orphan = offset_indexes.range(expected..extent.end).any(|it| *it > extent.base);
+        let has_indexes =
+            offset_indexes.contains(&extent.base) && time_indexes.contains(&extent.base);
+        let segment = Segment::existing(extent.base, extent.size, Timestamp::NONE);
+        Ok(extent.is_gapless || has_orphan || (has_indexes && segment.proves_gap(loc, cursor)?))
+    }
+
+    /// Records a loss. It has a `fault` if it begins with corrupt bytes.
+    fn add_loss(
+        &mut self,
+        loc: &LogLocation,
+        segment: Offset,
+        places: std::ops::Range<Place>,
+        fault: Option<String>,
+    ) {
+        let loss = self.losses.len();
+        let open = self.open.values();
+        self.interrupted.extend(open.map(|&(first_offset, last_batch)| Interrupted {
+            loss,
+            first_offset,
+            last_batch,
+            next_end: None,
+        }));
+        self.losses.push(Loss {
+            path: loc.path(segment, ext::LOG),
+            offsets: places.start.offset..places.end.offset,
+            positions: places.start.position..places.end.position,
+            is_gap: fault.is_none(),
+            cause: fault.unwrap_or_else(|| "the records are missing".to_owned()),
+            segment,
+            previous_epoch: self.latest_epoch,
+        });
+    }
+}
