@@ -26,7 +26,9 @@ use ottla_raft::{
 };
 use ottla_security::Acl;
 use ottla_storage::Disk;
-use ottla_storage::dirs::{FormatParams, Formatted, MetaProperties, MetadataDir, format_dirs};
+use ottla_storage::dirs::{
+    DirsError, FormatParams, Formatted, MetaProperties, MetadataDir, format_dirs,
+};
 
 use crate::clock::wall_time;
 use crate::config::all_dirs;
@@ -87,6 +89,44 @@ pub fn format(
     format: &Format,
     acls: &[Acl],
 ) -> Result<(String, Formatted), StartError> {
+    with_params(disk, config, format, acls, |params| format_dirs(disk, params))
+}
+
+/// Returns what [`format()`] would return, and writes nothing.
+///
+/// # Errors
+/// The options are incomplete or conflict, or a directory is unreadable, is already formatted, or belongs to another
+/// node or cluster.
+pub fn plan_format(
+    disk: &dyn Disk,
+    config: &BrokerConfig,
+    format: &Format,
+) -> Result<(String, Formatted), StartError> {
+    with_params(disk, config, format, &[], |params| {
+        let mut formatted = Vec::new();
+        let mut new = Vec::new();
+        for (path, id) in params.dirs {
+            if MetaProperties::read(disk, path)?.is_some() {
+                formatted.push((path.clone(), *id));
+            } else {
+                new.push(path.clone());
+            }
+        }
+        new.sort();
+        // `format_dirs` only checks a directory that is already formatted.
+        let checked = format_dirs(disk, &FormatParams { dirs: &formatted, ..*params })?;
+        Ok(Formatted { new, old: checked.old })
+    })
+}
+
+/// Validates the options, and calls `apply` with the ids and the bootstrap snapshot that follow from them.
+fn with_params(
+    disk: &dyn Disk,
+    config: &BrokerConfig,
+    format: &Format,
+    acls: &[Acl],
+    apply: impl FnOnce(&FormatParams<'_>) -> Result<Formatted, DirsError>,
+) -> Result<(String, Formatted), StartError> {
     let metadata_dir = Path::new(config.metadata_log_dir());
     let named = format.voters.named(BrokerId(config.node_id())).map(|named| named.directory_id);
     let directory_id = named.unwrap_or_else(random_uuid);
@@ -106,7 +146,7 @@ pub fn format(
         metadata: snapshot.as_deref().map(|snapshot| MetadataDir { path: metadata_dir, snapshot }),
         ignore_formatted: format.ignore_formatted,
     };
-    let formatted = format_dirs(disk, &params)?;
+    let formatted = apply(&params)?;
     Ok((cluster_id, formatted))
 }
 

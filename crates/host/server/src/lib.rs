@@ -51,7 +51,7 @@ pub use env::disk::RealDisk;
 pub use error::StartError;
 pub use fail_stop::FailStop;
 pub use format::auto_format::format_for_start;
-pub use format::{FirstVoters, Format, format};
+pub use format::{FirstVoters, Format, format, plan_format};
 pub use memory::cgroup_memory_limit;
 pub use ottla_broker::quorum::recovery;
 #[cfg(feature = "schema-registry")]

@@ -85,6 +85,34 @@ fn the_dry_run_of_a_restore_creates_nothing() {
 }
 
 #[test]
+fn the_dry_run_of_a_format_agrees_with_the_real_run() {
+    let work = scratch("format-dry-runs");
+    let format = |options: &str| {
+        let mut command = Command::new(OTTLA);
+        command.args(["storage", "format"]).args(options.split(' ')).current_dir(&work);
+        run_command(command, b"")
+    };
+    let directories = || std::fs::read_dir(&work).unwrap().count();
+    for (options, code, want) in [
+        ("-s --data-dir a -f kraft.version=0", 1, "requires a static quorum"),
+        ("-s --data-dir a -t o,ne", 1, "o,ne"),
+        ("-s --data-dir a -t one", 0, "a for cluster one."),
+        ("-s --set log.dirs=a,b", 1, "is already formatted"),
+        ("-s --set log.dirs=a,b -g -t two", 1, "two"),
+        ("-s --set log.dirs=a,b -g", 0, "b for cluster one.\nWould skip"),
+        ("-s --data-dir c", 0, "c for a new cluster."),
+    ] {
+        let before = directories();
+        let shown = format(&format!("{options} --dry-run"));
+        assert_eq!((shown.code, directories()), (code, before), "{options}: {}", shown.err);
+        assert_has(&(shown.out + &shown.err), want);
+        let done = format(options);
+        assert_eq!((done.code, done.err), (code, shown.err), "{options}");
+        assert_eq!(directories(), before + usize::from(code == 0), "{options}");
+    }
+}
+
+#[test]
 fn the_dry_run_of_provisioning_runs_no_command() {
     let topic = fresh("provisioned");
     ok(&format!(r#"container provision --dry-run ["topic","create","{topic}"]"#));

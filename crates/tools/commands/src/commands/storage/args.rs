@@ -99,4 +99,7 @@ pub(super) struct FormatArgs {
     /// Initial level of a feature; may be repeated
     #[arg(short, long = "feature", value_name = "NAME=LEVEL", value_parser = setting)]
     pub(super) features: Vec<(String, String)>,
+    /// Check the options and the log directories, without formatting anything
+    #[arg(long)]
+    pub(super) dry_run: bool,
 }

@@ -14,7 +14,7 @@ mod tiered;
 use std::path::{Path, PathBuf};
 
 use ottla_server::{Format, RealDisk};
-use ottla_storage::dirs::MetaProperties;
+use ottla_storage::dirs::{Formatted, MetaProperties};
 use serde_json::json;
 
 pub(crate) use self::args::StorageArgs;
@@ -64,6 +64,12 @@ fn format(args: &FormatArgs, out: &mut Out) -> Outcome {
     if let Some(warning) = what.join_existing_quorum(&config).map_err(failed)? {
         print_error(format_args!("ottla: {warning}"));
     }
+    if args.dry_run {
+        let (cluster_id, plan) =
+            ottla_server::plan_format(&RealDisk::default(), &config, &what).map_err(failed)?;
+        let is_random = args.cluster_id.is_none() && plan.old.is_empty();
+        return show_format_plan((!is_random).then_some(&cluster_id), &plan, out);
+    }
     let (cluster_id, done) =
         ottla_server::format(&RealDisk::default(), &config, &what, &[]).map_err(failed)?;
     let row = |path: &PathBuf, state: &str| json!({"directory": path.display().to_string(), "cluster": cluster_id.to_string(), "state": state});
@@ -74,6 +80,23 @@ fn format(args: &FormatArgs, out: &mut Out) -> Outcome {
             |path: &PathBuf| format!("Formatted {} for cluster {cluster_id}.\n", path.display());
         let old = |path: &PathBuf| format!("Skipped {}: already formatted.\n", path.display());
         done.new.iter().map(new).chain(done.old.iter().map(old)).collect()
+    })
+}
+
+/// `cluster_id` is `None` if the real run would generate one.
+fn show_format_plan(cluster_id: Option<&str>, plan: &Formatted, out: &mut Out) -> Outcome {
+    let row = |path: &PathBuf, state: &str| {
+        let directory = path.display().to_string();
+        json!({"directory": directory, "cluster": cluster_id, "state": state, "dry_run": true})
+    };
+    let new = plan.new.iter().map(|path| row(path, "formatted"));
+    let rows: Vec<_> = new.chain(plan.old.iter().map(|path| row(path, "left"))).collect();
+    out.report(&rows.into(), || {
+        let cluster =
+            cluster_id.map_or_else(|| "a new cluster".to_owned(), |id| format!("cluster {id}"));
+        let new = |path: &PathBuf| format!("Would format {} for {cluster}.\n", path.display());
+        let old = |path: &PathBuf| format!("Would skip {}: already formatted.\n", path.display());
+        plan.new.iter().map(new).chain(plan.old.iter().map(old)).collect()
     })
 }
 
