@@ -4,6 +4,8 @@
 use std::fmt;
 use std::sync::OnceLock;
 
+use ottla_security::{Operation, Resource};
+
 use crate::text::shell_word;
 
 const NAME: &str = "ottla";
@@ -43,6 +45,18 @@ pub fn operands(names: &[&str]) -> String {
     if names.iter().any(|name| name.starts_with('-')) { format!("-- {words}") } else { words }
 }
 
+/// Returns the command that explains why a principal is denied an operation.
+pub fn explain_denial(principal: &str, operation: Operation, resource: Resource<'_>) -> String {
+    let word = |name: &str| name.to_ascii_lowercase().replace('_', "-");
+    let operation = word(operation.name());
+    let kind = word(resource.kind().name());
+    let mut words = vec![principal, &operation, &kind];
+    if resource != Resource::Cluster {
+        words.push(resource.name());
+    }
+    format!("{OTTLA} acl why {}", operands(&words))
+}
+
 /// Adds this process's selection to those commands in a message that have none. A node, for example, cannot know how the
 /// user reaches it.
 pub fn with_selection(text: &str) -> String {
@@ -61,7 +75,8 @@ pub fn with_start(text: &str, start: &str) -> String {
 }
 
 fn lacks_selection(command: &str) -> bool {
-    let mut options = command.split(' ').take_while(|word| *word != "--");
+    // A quoted name may contain a word that looks like an option.
+    let mut options = command.split(' ').take_while(|word| *word != "--" && !word.contains('\''));
     let connects = options.next().is_some_and(|name| CLUSTER_COMMANDS.contains(&name));
     let selectors = ["-b", "--brokers", "-C", "--client-config", "--profile", "--local"];
     connects && !options.any(|word| selectors.iter().any(|option| word.starts_with(option)))

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, Version, header};
 use ottla_broker::{ANONYMOUS, Broker, ForwardedClient, Listener};
+use ottla_client::advice::explain_denial;
 use ottla_config::{BrokerConfig, keys};
 use ottla_local::{AllowedHosts, Password, log_in, secret};
 use ottla_security::sasl::Mechanism;
@@ -277,8 +278,9 @@ impl Caller {
         }
         let (kind, name) = (resource.kind(), resource.name());
         let principal = &self.identity.principal;
+        let command = explain_denial(principal, operation, resource);
         Err(ApiError::denied(format!(
-            "{principal} is not authorized to {operation} the {kind} {name}; run `ottla acl why` to see \
+            "{principal} is not authorized to {operation} the {kind} {name}; run `{command}` to see \
              which ACL applies"
         )))
     }

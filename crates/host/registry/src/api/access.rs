@@ -1,5 +1,6 @@
 //! Maps subjects onto Kafka's ACLs, and resolves their names.
 
+use ottla_client::advice::explain_denial;
 use ottla_schema::subject;
 use ottla_security::{Operation, Resource};
 
@@ -24,9 +25,10 @@ impl<'a> Call<'a> {
         let resource = resource(subject);
         if !(self.is_allowed)(operation, resource) {
             let (kind, name) = (resource.kind(), resource.name());
+            let command = explain_denial(self.principal, operation, resource);
             fail!(
                 Denied,
-                "the user is not authorized to {operation} the {kind} '{name:.300}'; run `ottla acl why` for details"
+                "the user is not authorized to {operation} the {kind} '{name:.300}'; run `{command}` for details"
             );
         }
         Ok(())

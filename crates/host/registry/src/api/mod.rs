@@ -37,6 +37,8 @@ const RECORD_BYTES_MAX: usize = 1_040_000;
 pub(crate) struct Call<'a> {
     pub(crate) state: &'a State,
     pub(crate) request: &'a Request,
+    /// The caller's principal; empty if no ACLs apply to the caller.
+    pub(crate) principal: &'a str,
     /// Whether the ACLs allow the caller an operation.
     pub(crate) is_allowed: &'a dyn Fn(Operation, Resource<'_>) -> bool,
     /// Whether a deny ACL matches the caller and an operation.

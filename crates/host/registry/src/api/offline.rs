@@ -96,6 +96,7 @@ impl OfflineRegistry {
         Call {
             state: &self.state,
             request,
+            principal: "",
             is_allowed: &|_, _| true,
             is_denied: &|_, _| false,
             is_late,

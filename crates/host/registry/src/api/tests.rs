@@ -40,6 +40,7 @@ impl Registry {
         let call = Call {
             state: &self.state,
             request: &Request::new(method, target, body.to_string().into()).unwrap(),
+            principal: "User:alice",
             is_allowed: &|operation, resource| {
                 self.acls.is_none_or(|acls| {
                     acls.contains(&&*format!("{} {}", operation.name(), resource.name()))

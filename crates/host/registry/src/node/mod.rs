@@ -273,6 +273,7 @@ impl Registry {
         let call = Call {
             state: &replica.state,
             request: &job.request,
+            principal: job.client.as_ref().map_or("", |client| &client.principal),
             is_allowed: &|operation, resource| {
                 job.client.as_ref().is_none_or(|client| broker.may(client, operation, resource))
             },
