@@ -15,6 +15,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
 pub(crate) use self::capture::capture_warnings;
+pub(crate) use self::fields::set_bootstrap_server;
 use self::fields::{EscapedFields, EscapedJson};
 
 /// The handle for changing log levels at runtime; unset until [`init`] installs the subscriber.

@@ -1,12 +1,18 @@
 //! Escapes the fields of log lines, so that a name chosen by a client cannot add a line or a terminal escape
-//! sequence.
+//! sequence, and makes the commands in them select this node's cluster.
 
+use std::sync::OnceLock;
 use std::{fmt, io};
 
+use ottla_client::Address;
+use ottla_client::advice::{command_start, with_start};
 use ottla_client::text::{escape, escape_json};
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FormatFields, MakeWriter};
+
+/// The address that selects the cluster in advised commands; unset on a dedicated controller, and until a broker is ready.
+static BOOTSTRAP_SERVER: OnceLock<String> = OnceLock::new();
 
 /// Formats the fields of the text format.
 pub(crate) struct EscapedFields;
@@ -22,7 +28,7 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
     ) -> fmt::Result {
         let mut text = String::new();
         DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
-        writer.write_str(&escape(&text))
+        writer.write_str(&escape(&with_cluster(&text)))
     }
 }
 
@@ -38,13 +44,24 @@ impl<W: io::Write> io::Write for EscapedJson<W> {
     /// The formatter passes a whole line at once.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line);
-        self.0.write_all(escape_json(&text).as_bytes())?;
+        self.0.write_all(escape_json(&with_cluster(&text)).as_bytes())?;
         Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         self.0.flush()
     }
+}
+
+/// Makes the commands in later log lines select the cluster through this address.
+pub(crate) fn set_bootstrap_server(address: &Address) {
+    BOOTSTRAP_SERVER.get_or_init(|| address.to_string());
+}
+
+/// Without an address, a command gets a placeholder, so that it fails instead of reaching the user's default cluster.
+fn with_cluster(text: &str) -> String {
+    let address = BOOTSTRAP_SERVER.get().map_or("HOST:PORT", String::as_str);
+    with_start(text, &command_start(&[("-b", address.to_owned())]))
 }
 
 #[cfg(test)]

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
+use ottla_client::Address;
 use ottla_config::BrokerConfig;
+use ottla_protocol::ids::BrokerId;
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot::Receiver;
 
@@ -141,6 +143,9 @@ impl Process {
         let starting = manager.extend_timeout(&runtime);
         let node = Node::start(fixture.as_ref(), loaded, &runtime, &is_ready)
             .map_err(|error| error.redacted(&loaded.config))?;
+        if let Some(address) = client_address(&node, &loaded.config) {
+            logging::set_bootstrap_server(&address);
+        }
         let is_stopped = || orphaned.iter().chain([&signalled]).any(|event| !event.is_empty());
         if let Err(message) = topics.create(node.broker(), TOPICS_TIMEOUT, &is_stopped) {
             // Skip the controlled shutdown: the other nodes of a cluster fail too.
@@ -175,6 +180,14 @@ fn start_trimmer() -> std::io::Result<BackgroundThread> {
             ottla_platform::release_free_memory();
         }
     })
+}
+
+/// The node's advertised address, if it is a broker. A listener for clients precedes the one between brokers.
+fn client_address(node: &Node, config: &BrokerConfig) -> Option<Address> {
+    let image = node.broker().image();
+    let listeners = image.broker(BrokerId(config.node_id()))?.listeners.iter();
+    let listener = listeners.min_by_key(|it| it.name == config.inter_broker_listener())?;
+    Some(Address { host: listener.host.clone(), port: listener.port })
 }
 
 fn log_ready(node: &Node, loaded: &Loaded, started: Instant) {
