@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use ottla_client::text::shell_word;
 use ottla_config::BrokerConfig;
 use ottla_storage::Disk;
 use ottla_storage::dirs::MetaProperties;
@@ -14,8 +15,8 @@ impl FormatCommand {
         let is_partly_formatted = matches!(known_cluster_id(disk, config), Ok(Some(_)));
         let ignore = if is_partly_formatted { " --ignore-formatted" } else { "" };
         let directories = match file {
-            Some(file) => format!("{ignore} --config {}", file.display()),
-            None => format!("{ignore} --data-dir {}", config.log_dirs().join(",")),
+            Some(file) => format!("{ignore} --config {}", shell_word(&file.to_string_lossy())),
+            None => format!("{ignore} --data-dir {}", shell_word(&config.log_dirs().join(","))),
         };
         Self { role: Role::of(disk, config, is_partly_formatted), directories }
     }

@@ -369,7 +369,7 @@ fn dedicated_controllers_migrate_and_upgrade() {
         plan.code == 0
     });
     let steps: Vec<_> =
-        plan.out.lines().filter_map(|line| line.strip_prefix("  ottla migrate node ")).collect();
+        plan.out.lines().filter_map(|line| Some(line.split_once(" migrate node ")?.1)).collect();
     assert!(
         steps.len() == 4 && steps[0].starts_with('3') && steps[3].ends_with("# active controller"),
         "{steps:?}"

@@ -10,6 +10,7 @@ use ottla_server::preflight::unsupported_feature;
 
 use super::members::{self, Member};
 use super::{mirror_topics, settings};
+use crate::client::advice::OTTLA;
 use crate::client::{Cluster, Target};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
@@ -155,7 +156,7 @@ fn plan(members: &BTreeMap<i32, Member>, out: &mut Out) -> Outcome {
             (false, ..) => "controller",
         };
         out.note(&format!(
-            "  ottla migrate node {id} --stop 'systemctl stop kafka' --start 'systemctl start ottla'  # {role}"
+            "  {OTTLA} migrate node {id} --stop 'systemctl stop kafka' --start 'systemctl start ottla'  # {role}"
         ))?;
     }
     out.note(

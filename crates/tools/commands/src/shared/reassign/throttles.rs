@@ -12,7 +12,7 @@ use super::undo::AddedEntries;
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource, DescribeConfigsOptions};
 use crate::client::admin::throttles::{ListEdit, RATE_KEYS, REPLICA_KEYS};
-use crate::client::advice::OTTLA;
+use crate::client::advice::{OTTLA, operands};
 use crate::client::text::shell_word;
 use crate::failure::{Outcome, check};
 use crate::shared::cordon::DYNAMIC_BROKER_CONFIG;
@@ -83,7 +83,7 @@ impl Throttles {
             let Some(lists) = current.remove(&topic) else { continue };
             if self.journal.mode == Mode::Memory && self.announced.insert(topic.clone()) {
                 let values = lists.clone().map(|list| Some(Vec::from_iter(list?).join(",")));
-                announce(&format!("topic {topic}"), REPLICA_KEYS, &values);
+                announce("topic", &topic, REPLICA_KEYS, &values);
             }
             let [own_leader, own_follower] =
                 self.journal.undo.lists.entry(topic.clone()).or_default();
@@ -152,7 +152,7 @@ impl Throttles {
                     // Either rate may be in effect if the run ends during the change.
                     own.written.extend(last.into_iter().chain([rate]).map(|one| one.to_string()));
                     if self.journal.mode == Mode::Memory && !is_in_journal {
-                        announce(&format!("broker {id}"), RATE_KEYS, &own.before);
+                        announce("broker", &id.to_string(), RATE_KEYS, &own.before);
                     }
                     saved.push(id);
                 }
@@ -248,15 +248,19 @@ async fn own_rates(cluster: &mut Cluster, broker: i32) -> Outcome<OwnRates> {
 }
 
 /// Prints the commands that give a resource its previous values again.
-fn announce(resource: &str, keys: [&str; 2], before: &[Option<String>; 2]) {
+fn announce(kind: &str, name: &str, keys: [&str; 2], before: &[Option<String>; 2]) {
+    warn(&format!("to restore {kind} {name} by hand: {}", undo_commands(kind, name, keys, before)));
+}
+
+fn undo_commands(kind: &str, name: &str, keys: [&str; 2], before: &[Option<String>; 2]) -> String {
+    let resource = format!("{kind} {}", operands(&[name]));
     let command = |(key, value): (&str, &Option<String>)| match value {
         Some(value) => {
             format!("{OTTLA} config set {resource} {}", shell_word(&format!("{key}={value}")))
         }
         None => format!("{OTTLA} config unset {resource} {key}"),
     };
-    let commands: Vec<_> = keys.into_iter().zip(before).map(command).collect();
-    warn(&format!("to restore {resource} by hand: {}", commands.join("; ")));
+    Vec::from_iter(keys.into_iter().zip(before).map(command)).join("; ")
 }
 
 #[cfg(test)]
@@ -265,6 +269,14 @@ mod tests {
 
     fn entries(text: &str) -> Entries {
         text.split_terminator(',').map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn a_topic_name_is_no_option_in_the_commands_that_restore_its_throttles() {
+        assert_eq!(
+            undo_commands("topic", "-x", ["a", "b"], &[Some("*".to_owned()), None]),
+            "ottla config set topic -- -x 'a=*'; ottla config unset topic -- -x b"
+        );
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Finds the schema registry, and the credentials and TLS settings for it.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use ottla_schema::records::Client;
@@ -8,6 +9,7 @@ use ureq::http::Uri;
 
 use super::identity::check_cluster;
 use super::sources::Sources;
+use crate::client::text::shell_word;
 use crate::client::{Address, Target, http, incompatibility};
 use crate::failure::{Failure, Outcome};
 use crate::properties::Properties;
@@ -20,6 +22,9 @@ pub(crate) const PREFIX: &str = "schema.registry.";
 pub(crate) const USER_INFO: &str = "basic.auth.user.info";
 pub(crate) const TOKEN: &str = "bearer.auth.token";
 pub(crate) const SOURCE: &str = "basic.auth.credentials.source";
+
+/// The registry that this process has connected to, if `--registry` or its variable named it.
+static NAMED: OnceLock<String> = OnceLock::new();
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RegistryArgs {
@@ -34,6 +39,13 @@ pub(crate) struct RegistryArgs {
         value_name = "URL,..."
     )]
     registry: Option<String>,
+}
+
+/// Returns the option, after a space, with which an advised `schema` command reaches this process's registry.
+pub(crate) fn registry_option() -> String {
+    let Some(urls) = NAMED.get() else { return String::new() };
+    let has_credentials = urls.contains('@');
+    format!(" --registry {}", shell_word(if has_credentials { "URL" } else { urls }))
 }
 
 /// Whether a client property configures the connection to the registry.
@@ -94,6 +106,9 @@ impl RegistryArgs {
         target: &Target,
     ) -> Outcome<Client> {
         let (named, configured) = (self.named(settings), settings.first(&[URL]));
+        if let Some(named) = named {
+            NAMED.get_or_init(|| named.to_owned());
+        }
         let urls = registry_urls(named.or(configured), target);
         // The file's credentials belong to the file's registry, not to another one that --registry names.
         let names_other_registry =

@@ -12,7 +12,7 @@ use ottla_schema::records::{
     encode_subject,
 };
 
-use super::connection::{RegistryArgs, call};
+use super::connection::{RegistryArgs, call, registry_option};
 use super::file::split_version;
 use super::plain::{SubjectCheck, has_plain_value, has_value_subject};
 use super::unframed::UnframedArgs;
@@ -151,7 +151,8 @@ fn why_unknown(client: &Client, subject: &str, version: Option<i32>) -> Option<S
     let path = format!("subjects/{}/versions/{version}", encode_subject(subject));
     match call(client, "GET", &path, &serde_json::Value::Null) {
         Err(Failure::NotFound(why)) => {
-            Some(format!("{}; run `{OTTLA} schema list`", why.trim_end_matches('.')))
+            let registry = registry_option();
+            Some(format!("{}; run `{OTTLA} schema list{registry}`", why.trim_end_matches('.')))
         }
         Err(Failure::Access(why)) => Some(why),
         _ => None,

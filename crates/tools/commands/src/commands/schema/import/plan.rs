@@ -10,6 +10,7 @@ use crate::commands::schema::inventory::{
     is_context, is_same,
 };
 use crate::commands::schema::rest::parse_deadline;
+use crate::shared::registry::connection::registry_option;
 
 pub(super) const IMPORT: &str = "IMPORT";
 pub(super) const READWRITE: &str = "READWRITE";
@@ -271,9 +272,10 @@ impl<'a> Plan<'a> {
             let is_closed = is_read_only(current) || (current == Some(IMPORT) && is_context(scope));
             if is_closed && !is_read_only(wanted) {
                 self.warnings.push(format!(
-                    "{} keeps the mode {}; `{OTTLA} schema mode` changes that",
+                    "{} keeps the mode {}; `{OTTLA} schema mode{}` changes that",
                     describe_scope(scope),
-                    current.unwrap_or_default()
+                    current.unwrap_or_default(),
+                    registry_option()
                 ));
             } else if current == Some(IMPORT) {
                 self.steps.push(Step::Mode(scope, wanted));
@@ -281,8 +283,9 @@ impl<'a> Plan<'a> {
                 self.change_setting(Step::Mode(scope, wanted));
             } else if is_read_only(wanted) && is_context(scope) {
                 self.warnings.push(format!(
-                    "{} is read-only, as at the source; `{OTTLA} schema mode` changes that",
-                    describe_scope(scope)
+                    "{} is read-only, as at the source; `{OTTLA} schema mode{}` changes that",
+                    describe_scope(scope),
+                    registry_option()
                 ));
             }
         }

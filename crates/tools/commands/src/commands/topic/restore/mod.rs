@@ -19,6 +19,7 @@ use self::groups::GroupTarget;
 use self::retention::Defaults;
 use self::target::Target;
 use self::verify::Backup;
+use crate::client::advice::operands;
 use crate::client::text::shell_word;
 use crate::client::{Cluster, topic_names};
 use crate::failure::{Failure, Outcome, print_error};
@@ -408,11 +409,11 @@ impl<'a> Restore<'a> {
     fn retry_groups(&self, selection: &Selection) -> Option<String> {
         let flag = |id: &&str| format!(" --only-group={}", shell_word(id));
         let flags: String = self.failed_groups.keys().map(flag).collect();
-        let topics: String = self.args.topics.iter().map(|topic| format!(" {topic}")).collect();
+        let topics = operands(&Vec::from_iter(self.args.topics.iter().map(String::as_str)));
         let from = self.args.from.display().to_string();
         (!flags.is_empty()).then(|| {
-            let words = format!("topic restore{topics} --from {}{flags}", shell_word(&from));
-            let command = selection.command(&words);
+            let words = format!("topic restore --from={}{flags} {topics}", shell_word(&from));
+            let command = selection.command(words.trim_end());
             format!("to restore the remaining groups, fix the cause and run `{command}`")
         })
     }
