@@ -111,6 +111,11 @@ impl NodeProcess {
     /// Sends SIGTERM, and waits for the exit. Returns `None` after a minute.
     pub(crate) fn stop(&mut self) -> Option<ExitStatus> {
         self.signal(Signal::TERM);
+        self.wait_for_exit()
+    }
+
+    /// Returns `None` after a minute.
+    pub(crate) fn wait_for_exit(&mut self) -> Option<ExitStatus> {
         self.process.wait_for_exit()
     }
 }

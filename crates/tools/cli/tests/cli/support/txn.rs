@@ -13,7 +13,7 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
-use super::{call, until};
+use super::{call, call_at, node, until};
 
 /// The producer id and epoch of a transactional id, or of a producer without one.
 pub(crate) fn producer(id: Option<&str>) -> (i64, i16) {
@@ -54,7 +54,17 @@ pub(crate) fn begin(id: &str, (producer_id, producer_epoch): (i64, i16), topic: 
 }
 
 /// Writes one record of a transaction.
-pub(crate) fn write(id: &str, (producer_id, producer_epoch): (i64, i16), topic: &str) {
+pub(crate) fn write(id: &str, producer: (i64, i16), topic: &str) {
+    write_at(&node().address, id, producer, topic);
+}
+
+/// Like [`write`], for the node at `address`.
+pub(crate) fn write_at(
+    address: &str,
+    id: &str,
+    (producer_id, producer_epoch): (i64, i16),
+    topic: &str,
+) {
     let mut builder = BatchBuilder::new(BatchOptions {
         transactional: true,
         producer_id: ProducerId(producer_id),
@@ -78,7 +88,7 @@ pub(crate) fn write(id: &str, (producer_id, producer_epoch): (i64, i16), topic: 
         }],
         ..Default::default()
     };
-    let answer = call(9, &request);
+    let answer = call_at(address, 9, &request);
     assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
 }
 
