@@ -170,9 +170,9 @@ fn follow_group_advice(shell: &Shell) {
     shell.in_source("group describe").and(&group).shows(TOPIC);
     let lag = shell.in_source("group lag").and(&group).shows(TOPIC);
     shell.printed(&lag.replace(": ottla ", "\nottla "), "topic consume").shows("old");
-    let reset = shell.in_source("group reset GROUP --topic={}:{} --to offset:{} --execute");
-    let reset = reset.with("{}:{}", &format!("{TOPIC}:0")).with("{}", "2").with(" GROUP", "");
-    reset.and(&group).changes(&[&format!("group {GROUP} {TOPIC}-0 ")]);
+    let options = format!("--topic={TOPIC}:0 --to offset:2 --execute");
+    let reset = shell.in_source("group reset {options} {}").with("{options}", &options);
+    reset.with("{}", &group).changes(&[&format!("group {GROUP} {TOPIC}-0 ")]);
 
     let workers = "-w 'x'";
     shell.script(&format!(
