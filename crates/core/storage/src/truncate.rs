@@ -234,12 +234,15 @@ impl Log {
         if let Some(segment) = self.segments.last() {
             let found = segment.find_past_damage(&self.loc, end)?;
             let size = found.map_or(segment.size, |place| place.position);
-            end = match found {
-                Some(place) if place.offset <= end => place.offset,
-                _ => self.end_in_gap(segment, size, end)?,
+            let last_end = self.end_of_batches(segment, size)?;
+            end = match (found, last_end) {
+                (Some(place), _) if place.offset <= end => place.offset,
+                // A gap in a dense log is damage, so the follower fetches those offsets again.
+                (_, Some(last_end)) if self.is_dense() => last_end.min(end),
+                _ => end,
             };
-            if !self.is_dense() {
-                // A compacted log may now end in a gap, which the next roll would leave between two segments.
+            if last_end != Some(end) {
+                // The next roll may leave this gap between two segments.
                 self.trusted.gapless_from = self.trusted.gapless_from.max(end);
             }
             // `end` was rounded down to the base offset of the batch that contains it. Save the
@@ -255,16 +258,10 @@ impl Log {
         self.finish_truncation(end)
     }
 
-    /// Returns the log end offset after a truncation to `end`, which lies in no batch. In a dense log, that gap is damage,
-    /// so the log ends after the last batch below position `size`, and the follower fetches the rest again.
-    fn end_in_gap(
-        &self,
-        segment: &Segment,
-        size: u32,
-        end: Offset,
-    ) -> Result<Offset, StorageError> {
-        if self.loc.policy.is_none() || !self.is_dense() {
-            return Ok(end);
+    /// Returns the offset after the last batch below position `size`; `None` at damage, or if the log verifies nothing.
+    fn end_of_batches(&self, segment: &Segment, size: u32) -> Result<Option<Offset>, StorageError> {
+        if self.loc.policy.is_none() {
+            return Ok(None);
         }
         let (file, path) = (segment.file(&self.loc)?, self.loc.path(segment.base, ext::LOG));
         let mut hint = segment.index.last_where(&self.loc, |entry| entry.position < size)?;
@@ -278,8 +275,8 @@ impl Log {
                 {
                     next = entry.next_offset();
                 }
-                Step::End => return Ok(next.min(end)),
-                Step::Entry { .. } | Step::Invalid(_) => return Ok(end),
+                Step::End => return Ok(Some(next)),
+                Step::Entry { .. } | Step::Invalid(_) => return Ok(None),
             }
         }
     }

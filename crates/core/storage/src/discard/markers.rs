@@ -26,13 +26,18 @@ pub(super) fn plan(loc: &LogLocation, survey: &Survey) -> Result<Vec<NewMarker>,
         let Some(loss) = survey.losses.get(txn.loss) else { continue };
         let batch = &txn.last_batch;
         let has_ended =
-            |it: &NewMarker| it.producer_id == batch.producer_id && it.offset > batch.base_offset;
+            |it: &NewMarker| it.producer_id == batch.producer_id && it.offset > batch.offset;
         if markers.values().any(has_ended) {
             continue;
         }
         let abort = aborted.iter().find(|abort| includes(abort, txn));
+        let listed_at = abort.map(|it| it.last_offset).filter(|at| loss.offsets.contains(at));
+        // A replay that has passed the marker has left the transaction open in all later snapshots and index entries.
+        let is_doubtful = survey.files.unreplayed_from.is_some_and(|from| from < loss.offsets.end)
+            && (loss.is_gap || txn.next_end != Some(TxnEnd::Commit));
         let (end, is_known) = match abort {
-            Some(abort) if loss.offsets.contains(&abort.last_offset) => (TxnEnd::Abort, true),
+            _ if listed_at.is_some() => (TxnEnd::Abort, true),
+            _ if is_doubtful => (TxnEnd::Abort, false),
             Some(_) => continue,
             None if continues(loc, survey, txn)? => continue,
             None if loss.is_gap => (TxnEnd::Abort, false),
@@ -43,15 +48,15 @@ pub(super) fn plan(loc: &LogLocation, survey: &Survey) -> Result<Vec<NewMarker>,
             !markers.contains_key(offset) && aborted.iter().all(|it| it.last_offset != *offset)
         };
         let free = (loss.offsets.start.0..loss.offsets.end.0).map(Offset).find(is_free);
-        let Some(offset) = abort.map(|abort| abort.last_offset).or(free) else { continue };
+        let Some(offset) = listed_at.or(free) else { continue };
         let marker = NewMarker {
             producer_id: batch.producer_id,
             first_offset: txn.first_offset,
             offset,
             end,
             is_known,
-            epoch: batch.producer_epoch,
-            timestamp: batch.max_timestamp,
+            epoch: batch.epoch,
+            timestamp: batch.timestamp,
         };
         markers.insert(offset, marker);
     }
@@ -60,7 +65,7 @@ pub(super) fn plan(loc: &LogLocation, survey: &Survey) -> Result<Vec<NewMarker>,
 
 fn includes(abort: &AbortedTxn, txn: &Interrupted) -> bool {
     abort.producer_id == txn.last_batch.producer_id
-        && (abort.first_offset..abort.last_offset).contains(&txn.last_batch.base_offset)
+        && (abort.first_offset..abort.last_offset).contains(&txn.last_batch.offset)
 }
 
 /// Whether a transaction that no index lists needs no marker in its loss.
@@ -79,5 +84,5 @@ fn continues(loc: &LogLocation, survey: &Survey, txn: &Interrupted) -> Result<bo
         return Ok(!loss.is_gap);
     };
     let first_offset = producers.get(txn.last_batch.producer_id).and_then(|it| it.txn_first_offset);
-    Ok(first_offset.is_some_and(|first| first <= txn.last_batch.base_offset))
+    Ok(first_offset.is_some_and(|first| first <= txn.last_batch.offset))
 }

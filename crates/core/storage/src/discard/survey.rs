@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerId, Timestamp};
-use ottla_protocol::records::{BATCH_HEADER_LEN, BatchHeader};
+use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
+use ottla_protocol::records::BATCH_HEADER_LEN;
 
 use super::{Evidence, Loss};
 use crate::disk::OpenMode;
@@ -13,8 +13,8 @@ use crate::error::{Context, StorageError};
 use crate::flush::{EPOCH_FILE, epoch_path};
 use crate::location::{LogLocation, ext, parse_name};
 use crate::marker::parse_marker;
-use crate::producers::TxnEnd;
-use crate::recovery::has_raised_base;
+use crate::producers::{Producers, TxnEnd};
+use crate::recovery::{UNREPLAYED, has_raised_base};
 use crate::resync::{ANY_OFFSET, Place, resume_after};
 use crate::scan::{Entry, SCAN_CHUNK, Scanner};
 use crate::segment::Segment;
@@ -29,7 +29,18 @@ pub(super) struct Files {
     time_indexes: BTreeSet<Offset>,
     pub(super) txn_indexes: BTreeSet<Offset>,
     pub(super) snapshots: BTreeSet<Offset>,
+    /// The offset from which a replay has passed damage.
+    pub(super) unreplayed_from: Option<Offset>,
     has_epochs: bool,
+}
+
+/// The latest known batch of a transaction.
+#[derive(Clone, Copy)]
+pub(super) struct LastBatch {
+    pub(super) producer_id: ProducerId,
+    pub(super) epoch: ProducerEpoch,
+    pub(super) offset: Offset,
+    pub(super) timestamp: Timestamp,
 }
 
 /// A transaction whose marker may be among the offsets of a loss.
@@ -38,7 +49,7 @@ pub(super) struct Interrupted {
     pub(super) loss: usize,
     pub(super) first_offset: Offset,
     /// The transaction's last batch before the loss.
-    pub(super) last_batch: BatchHeader,
+    pub(super) last_batch: LastBatch,
     /// The producer's next intact marker.
     pub(super) next_end: Option<TxnEnd>,
 }
@@ -48,7 +59,7 @@ pub(super) struct Survey {
     pub(super) losses: Vec<Loss>,
     pub(super) interrupted: Vec<Interrupted>,
     /// The first offset and the last batch of each open transaction.
-    open: BTreeMap<ProducerId, (Offset, BatchHeader)>,
+    open: BTreeMap<ProducerId, (Offset, LastBatch)>,
     latest_epoch: LeaderEpoch,
     evidence: Evidence,
 }
@@ -66,6 +77,7 @@ impl Files {
                 ext::TIME_INDEX => drop(files.time_indexes.insert(base)),
                 ext::TXN_INDEX => drop(files.txn_indexes.insert(base)),
                 ext::SNAPSHOT => drop(files.snapshots.insert(base)),
+                UNREPLAYED => files.unreplayed_from = Some(base),
                 _ if kind.ends_with(".swap") => {
                     let what = "a compaction is incomplete; start and stop the broker".to_owned();
                     return Err(StorageError::Corrupt { path: loc.dir.join(&entry.name), what });
@@ -96,6 +108,7 @@ impl Survey {
             latest_epoch: LeaderEpoch::NONE,
             evidence,
         };
+        survey.begin_open_transactions(loc)?;
         let mut segments = survey.files.segments.clone().into_iter().peekable();
         while let Some((base, size)) = segments.next() {
             let next = segments.peek().map(|(next, _)| *next);
@@ -106,6 +119,23 @@ impl Survey {
             survey.segment(loc, extent)?;
         }
         Ok(survey)
+    }
+
+    /// Adds the transactions that began before the first local segment.
+    fn begin_open_transactions(&mut self, loc: &LogLocation) -> Result<(), StorageError> {
+        let first = self.files.segments.keys().next();
+        let Some(base) = first.filter(|base| self.files.snapshots.contains(base)) else {
+            return Ok(());
+        };
+        let snapshot = Producers::from_snapshot(&loc.read(&loc.path(*base, ext::SNAPSHOT))?);
+        for state in snapshot.iter().flat_map(Producers::iter) {
+            let Some(offset) = state.txn_first_offset else { continue };
+            let (producer_id, epoch, timestamp) =
+                (state.producer_id, state.epoch, state.last_timestamp);
+            self.open
+                .insert(producer_id, (offset, LastBatch { producer_id, epoch, offset, timestamp }));
+        }
+        Ok(())
     }
 
     fn segment(&mut self, loc: &LogLocation, extent: Extent) -> Result<(), StorageError> {
@@ -179,7 +209,10 @@ impl Survey {
             return Ok(());
         };
         if !header.is_control() {
-            self.open.entry(header.producer_id).or_insert((entry.base_offset, header)).1 = header;
+            let (producer_id, epoch) = (header.producer_id, header.producer_epoch);
+            let (offset, timestamp) = (entry.base_offset, entry.max_timestamp);
+            let batch = LastBatch { producer_id, epoch, offset, timestamp };
+            self.open.entry(producer_id).or_insert((offset, batch)).1 = batch;
             return Ok(());
         }
         let payload = scanner.read_entry(position, entry)?.get(BATCH_HEADER_LEN..);

@@ -44,6 +44,10 @@ impl DamageSite {
             retained.extend(batch.bytes);
             next = entry.next_offset();
         }
+        // The padding would hide that the peer has records which this replica has compacted.
+        if !self.is_dense && !retained.is_empty() {
+            return Ok(Plan::Mismatch);
+        }
         let padding = match ((end.position - start.position) as usize).checked_sub(retained.len()) {
             Some(size) => self.padding(size),
             // The file was shortened.

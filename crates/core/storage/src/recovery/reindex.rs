@@ -265,12 +265,28 @@ impl Reindexer<'_> {
                     && header.base_offset == txn.last_offset
                     && header.producer_id == txn.producer_id
             });
-            if !marker {
+            if !marker && !self.is_damaged(segment, found, txn.last_offset)? {
                 segment.txn_len = txn_index::keep_first(self.loc, segment.base, at)?;
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Whether damage explains that the batch that was `found` for a durable `offset` is not the expected one.
+    fn is_damaged(
+        &self,
+        segment: &Segment,
+        found: Option<(u32, Entry)>,
+        offset: Offset,
+    ) -> Result<bool, StorageError> {
+        let Some((position, entry)) = found.filter(|_| self.durable.is_some()) else {
+            return Ok(false);
+        };
+        let (file, path) = (segment.file(self.loc)?, self.loc.path(segment.base, ext::LOG));
+        let mut scanner = Scanner::new(&*file, position, segment.size, SEEK_CHUNK);
+        Ok(entry.base_offset > offset
+            || scanner.verify(position, &entry).context("read", &path)?.is_err())
     }
 
     /// Drops index entries at or above `offset`.

@@ -246,6 +246,31 @@ fn a_discard_loses_only_the_corrupt_batch_and_keeps_the_outcome_of_each_transact
 }
 
 #[test]
+fn after_a_crash_a_discard_commits_no_aborted_transaction_and_leaves_none_open() {
+    // The byte is part of the marker's producer id.
+    for (marker, is_known, remaining) in [(5, true, &[0, 1, 6, 7][..]), (8, false, &[0, 1])] {
+        let (disk, mut log, _) = transactions(&one_segment());
+        flush(&mut log);
+        drop(log);
+        change_batch(&disk, marker, |batch| batch[50] ^= 2);
+        open_verifying(&disk, one_segment(), unclean(Offset(9))).close(at(0)).unwrap();
+        let discard =
+            discard(&disk, Evidence { recovery_point: Some(Offset(9)), gapless_from: None });
+        assert_eq!(
+            (discard.markers[0].end, discard.markers[0].is_known),
+            (TxnEnd::Abort, is_known)
+        );
+
+        let mut log = open_verifying(&disk, one_segment(), clean());
+        log.on_high_watermark(Offset(9));
+        assert_eq!(
+            (offsets(&log), log.last_stable_offset(Offset(9))),
+            (remaining.to_vec(), Offset(9))
+        );
+    }
+}
+
+#[test]
 fn a_discard_aborts_a_transaction_whose_marker_was_in_a_lost_segment() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (mut log, _) = open(&disk, &one_segment(), clean()).unwrap();

@@ -78,7 +78,7 @@ impl SegmentCopy {
             Err(StorageError::Corrupt { .. }) => return Ok(false),
             stored => stored?,
         };
-        let is_exact = self.base == Offset::ZERO || self.history.snapshots.contains(&self.base);
+        let is_exact = self.nearest_snapshot(self.base)?.0 == self.base;
         let is_listed = |txn: &AbortedTxn| {
             let at = stored.partition_point(|it| it.last_offset < txn.last_offset);
             stored.get(at).is_some_and(|it| {
