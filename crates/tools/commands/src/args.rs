@@ -54,7 +54,7 @@ Other commands:
   profile      Manage named connection profiles
   remote       List and restore the topics in remote storage, and find stray objects
   debug        Collect state, configuration, metrics and logs for troubleshooting
-  log          Inspect the files in a log directory
+  log          Inspect the files in a log directory, and discard damage
   completions  Print a shell completion script
   kafka-...    Kafka's command-line tools, also available as symlinks with these names:
                kafka-acls, kafka-broker-api-versions, kafka-client-metrics, kafka-cluster,

@@ -148,7 +148,14 @@ pub(crate) struct Scrubber {
     ctx: Arc<LogContext>,
     summaries: ScrubSummaries,
     /// Why the repair of each partition has failed. Locked after the summaries.
-    unrepaired: Mutex<BTreeMap<String, String>>,
+    unrepaired: Mutex<BTreeMap<String, FailedRepair>>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+struct FailedRepair {
+    description: String,
+    /// Without another replica, the description adds nothing to the scrub's message.
+    has_peers: bool,
 }
 
 impl Scrubber {
@@ -256,10 +263,12 @@ impl Scrubber {
 
     /// Raises a health issue for each replica whose repair has failed.
     pub(super) fn set_unrepaired(&self, replicas: &BTreeMap<PartitionId, Unrepaired>) {
+        let image = self.ctx.cache.image();
         let messages =
             BTreeMap::from_iter(replicas.iter().filter_map(|((topic_id, index), replica)| {
                 let name = self.ctx.partitions.get(*topic_id, index.0)?.name.to_string();
-                Some((name, replica.description.clone()))
+                let has_peers = image.partition(*topic_id, *index)?.replicas.len() > 1;
+                Some((name, FailedRepair { description: replica.description.clone(), has_peers }))
             }));
         let all = self.summaries.0.lock();
         if std::mem::replace(&mut *self.unrepaired.lock(), messages.clone()) != messages {
@@ -269,9 +278,12 @@ impl Scrubber {
 
     fn publish_messages(&self, all: &[Summary]) {
         let mut messages = BTreeMap::from_iter(all.iter().flat_map(|it| it.messages.clone()));
-        for (name, failure) in self.unrepaired.lock().iter() {
+        for (name, FailedRepair { description: failure, has_peers }) in
+            self.unrepaired.lock().iter()
+        {
             // The scrub's message has the affected offsets.
             let message = match messages.remove(name) {
+                Some(found) if !has_peers => found,
                 Some(found) => format!("{found}. The repair has failed: {failure}"),
                 None => {
                     format!("{name} is damaged, and its repair has failed: {failure}. {ADVICE}")

@@ -90,7 +90,7 @@ fn every_kind_of_corruption_is_located_and_resolves_when_repaired() {
         let message = fixture.corruption().unwrap_or_default();
         let want = format!("in {SEGMENT} at position 146, which affects offsets 2 to {last}:");
         assert!(message.contains(&want), "{name}: {message}");
-        assert!(message.contains("--topic=orders:0 --to offset:"), "{name}: {message}");
+        assert!(message.contains("DISASTER-RECOVERY.md#corrupt-log"), "{name}: {message}");
         assert_eq!(fixture.logs.scrubber.status().corrupt_batches, 1, "{name}");
         fixture.scrub_for(10_000);
         assert_eq!(fixture.corruption(), Some(message), "{name}");

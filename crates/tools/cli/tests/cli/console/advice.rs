@@ -294,6 +294,9 @@ fn follow_remote_storage_advice(shell: &Shell) {
     shell.in_source("remote list").and(&store).shows("-t ");
     shell.in_source("remote verify").and(&store).shows("Checked 1 segment(s)");
     shell.in_source("remote strays").and(&store).shows("REASON");
+    let dry_run = ["remote", "restore", "--as=-t-later", "--history=latest", "--dry-run"];
+    let url = format!("--url={}", shell.store.display());
+    until("the catalog", || shell.run(&[&dry_run[..], &[&url, "--", "-t"]].concat()).code == 0);
     let restore = shell.in_source("remote restore --as={copy} {} --config FILE -- {name}");
     let restore =
         restore.with("{copy}", "-t-later").with("{name}", "-t").with("{}", "--history latest");
