@@ -142,12 +142,14 @@ fn compaction_takes_the_aborted_transactions_from_the_markers() {
         let (disk, mut log, mut model) = transactions(&small_compacted());
         log.roll(at(0)).unwrap();
         log.on_high_watermark(Offset(9));
+        flush(&mut log);
         let path = segment_path(0).replace(".log", ".txnindex");
         let mut index = disk.get(&path).unwrap();
         change(&mut index);
         disk.put(&path, &index);
-        model.clean(&mut log, &CleanRules { min_dirty_ratio: 0.0, ..CleanRules::default() });
-        assert_eq!(offsets(&log), [0, 1, 6, 7]);
+        let rules = CleanRules { min_dirty_ratio: 0.0, ..CleanRules::default() };
+        assert_eq!(model.clean(&mut log, &rules), 1, "the number of passes");
+        assert_eq!(offsets(&log), [0, 1, 6, 7], "{index:?}");
     }
 }
 
