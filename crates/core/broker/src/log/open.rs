@@ -344,10 +344,7 @@ impl LogManager {
             .then(|| Inspection::before_open(self.ctx.disk(), path, &options, high_watermark));
         let (mut log, recovered) = Log::open(disk, path.clone(), settings, options)?;
         report_recovery(&topic.name, index, &recovered);
-        recovery
-            .gapless_from(&topic.name, index)
-            .into_iter()
-            .for_each(|it| log.restore_gapless_from(it));
+        recovery.restore_gapless_from(&topic.name, index, &mut log);
         // A log that starts above its entry may have remote segments in between: the metadata may be older than its
         // tiering, or its leader epochs may be those of a deleted topic with the same name.
         if config.has_tiered_storage()

@@ -14,7 +14,7 @@ use ottla_storage::dirs::{
     CleanShutdown, DirState, DirsError, Listing, LogDir, LogDirs, LogKind, files, list_logs,
     log_dir_name,
 };
-use ottla_storage::{Disk, EPOCH_FILE, EpochCache, checkpoint};
+use ottla_storage::{Disk, EPOCH_FILE, EpochCache, Log, checkpoint};
 
 use super::log_starts_by_id::LogStartsById;
 
@@ -72,11 +72,13 @@ impl RecoveryState {
         self.has_own_rolls && self.entry(checkpoint::RECOVERY_POINT, topic, index).is_some()
     }
 
-    /// Returns a log's [`gapless_from`](ottla_storage::Log::gapless_from). After a crash without
+    /// Restores a log's [`Log::gapless_from`]. After a crash without
     /// [`checkpoint::OWN_ROLLS`], another program may have run since the checkpoint.
-    pub(super) fn gapless_from(&self, topic: &str, index: PartitionIndex) -> Option<Offset> {
+    pub(super) fn restore_gapless_from(&self, topic: &str, index: PartitionIndex, log: &mut Log) {
         let from = self.gapless.lock().get(&(topic.to_owned(), index)).copied();
-        from.filter(|_| self.is_clean() || self.has_own_rolls)
+        if let Some(from) = from.filter(|_| self.is_clean() || self.has_own_rolls) {
+            log.restore_gapless_from(from);
+        }
     }
 
     pub(super) fn lacks_log(&self, topic: &str, index: PartitionIndex) -> bool {

@@ -7,11 +7,12 @@ use std::path::Path;
 use ottla_metadata::PartitionImage;
 use ottla_protocol::ids::{BrokerId, Offset, PartitionIndex};
 use ottla_protocol::records::batches;
-use ottla_storage::{Log, ScrubStart, StorageError, checkpoint};
+use ottla_storage::{Disk, Log, ScrubStart, StorageError, checkpoint};
 use ottla_testkit::Rng;
 
 use super::change::Change;
 use super::schedule::{Fault, FaultKind};
+use crate::Mutation;
 use crate::driver::Simulation;
 use crate::model::{JOURNAL, PartitionId, TOPIC};
 use crate::time::SECOND;
@@ -56,6 +57,15 @@ impl Simulation {
     /// May damage some logs of a broker that is about to start.
     pub(crate) fn damage_logs(&mut self, id: NodeId) {
         let machine = &self.machines[id];
+        if self.profile.is_single_node()
+            && matches!(self.mutation.common(), Mutation::IgnoreSyncs(_))
+        {
+            // The checkers must detect this defect, so the node must not.
+            for dir in self.topology.log_dirs() {
+                let path = Path::new(dir).join(checkpoint::RECOVERY_POINT);
+                let _deleted = machine.storage.disk.remove_file(&path);
+            }
+        }
         let has_other_fault = machine.pending_crash.is_some() || machine.storage.fault().is_some();
         if !self.topology.edge_cases.has_log_damage
             || has_other_fault
