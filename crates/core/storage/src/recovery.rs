@@ -584,6 +584,8 @@ struct Files {
     segments: BTreeMap<Offset, FileSizes>,
     /// The index files without a `.log` file.
     orphans: BTreeMap<Offset, FileSizes>,
+    /// Whether a deletion or compaction had left files behind.
+    had_leftovers: bool,
     /// See [`leftovers::half_deleted`].
     half_deleted: BTreeSet<Offset>,
     snapshots: Vec<Offset>,
@@ -620,7 +622,7 @@ impl Files {
         } else {
             entries
         };
-        let mut files = Self { half_deleted, ..Self::default() };
+        let mut files = Self { had_leftovers, half_deleted, ..Self::default() };
         let mut indexes = Vec::new();
         for entry in entries.iter().filter(|entry| !entry.is_dir) {
             files.has_epochs |= entry.name == "leader-epoch-checkpoint";

@@ -62,8 +62,12 @@ impl Log {
         if !self.settings.keeps_start_locally || start >= first || options.recovery_point < first {
             return None;
         }
+        // A crash can interrupt retention anywhere, but a log without retention never loses its first segment.
+        let may_be_retention = files.had_leftovers || options.recovery_point == first;
+        if may_be_retention && self.settings.topic.cleanup_policy.delete {
+            return None;
+        }
         let orphan = files.orphans.range(..=start).next_back().map(|(base, _)| *base);
-        // Retention also leaves orphans if a crash interrupts it, but then with the segment's renamed file.
         let orphan = orphan.filter(|base| !files.half_deleted.contains(base));
         orphan.or(options.clean.then_some(start)).filter(|base| can_reach(*base, first))
     }
@@ -84,7 +88,8 @@ impl Log {
         self.unsynced.dir_entries.change();
         let sizes: FileSizes = files.orphans.remove(&base).unwrap_or_default();
         let mut segment = Segment::existing(base, 0, options.now.wall);
-        segment.precedes_orphan = sizes.index.is_some() && !self.is_dense();
+        segment.precedes_orphan =
+            sizes.index.is_some() && !self.settings.topic.cleanup_policy.delete;
         segment.txn_len = u32::try_from(sizes.txn_index.unwrap_or(0)).unwrap_or(0);
         self.segments.insert(0, segment);
         files.segments.insert(base, sizes);

@@ -66,7 +66,12 @@ impl Log {
 
     /// Restores [`Self::gapless_from`] in a log that no other program has changed since.
     pub fn restore_gapless_from(&mut self, from: Offset) {
-        self.trusted.gapless_from = self.trusted.gapless_from.min(from);
+        // An empty first segment may stand for one that retention was deleting during a crash.
+        let lowest = match self.segments.as_slice() {
+            [first, second, ..] if first.size == 0 => second.base,
+            _ => from,
+        };
+        self.trusted.gapless_from = self.trusted.gapless_from.min(from.max(lowest));
     }
 
     /// Whether every offset should have a record, as far as the settings and the batches show.
