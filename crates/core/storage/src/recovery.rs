@@ -59,6 +59,8 @@ pub struct RecoveryReport {
     pub has_truncated_corrupt_data: bool,
     /// The error in `leader-epoch-checkpoint`. The log may then not know where it diverges from another.
     pub wrong_epochs: Option<String>,
+    /// How the last batch contradicts the checkpoint, if crash recovery has sided with the checkpoint.
+    disputed_epoch: Option<String>,
 }
 
 /// A truncation by crash recovery.
@@ -163,6 +165,7 @@ impl Log {
             last_batch.filter(|_| rebuilt_from.is_none() && !below_start),
             &mut recovery,
         )?;
+        recovery.wrong_epochs = recovery.wrong_epochs.or(recovery.disputed_epoch.take());
         log.trim_epochs();
         log.extend_lineage()?;
         log.correct_local_epochs(rebuilt_from.unwrap_or(log.next_offset))?;
@@ -374,8 +377,7 @@ impl Log {
             self.active.since_index = summary.since_index;
             self.next_offset = summary.next.max(segment.base);
             if active && !self.is_tiered() {
-                recovery.wrong_epochs =
-                    recovery.wrong_epochs.take().or(summary.doubt_last_epoch(durable));
+                recovery.disputed_epoch = summary.doubt_last_epoch(durable);
             }
             self.rebuild_epochs(&summary);
             let invalid = match invalid {

@@ -123,6 +123,17 @@ fn damage_that_begins_below_the_log_start_offset_is_padded() {
 }
 
 #[test]
+fn crash_recovery_does_not_adopt_a_raised_leader_epoch_of_the_last_synced_batch() {
+    let (disk, mut log, _) = transactions(&one_segment());
+    flush(&mut log);
+    drop(log);
+    change_batch(&disk, 8, |marker| marker[13] ^= 1);
+    let log = open_verifying(&disk, one_segment(), unclean(Offset(9)));
+    assert_eq!(log.latest_epoch(), Some(EPOCH));
+    assert_eq!(first_damage(&log).unwrap().damage.offset, Offset(8));
+}
+
+#[test]
 fn a_truncation_behind_a_raised_base_offset_removes_no_earlier_batch() {
     let (disk, mut log, _) =
         transactions(&one_segment().with_topic(|it| it.index_interval_bytes = 1 << 20));
