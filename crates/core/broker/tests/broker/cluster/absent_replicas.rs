@@ -178,7 +178,7 @@ fn with_unevenly_compacted_replicas(replicas: &[i32]) -> Cluster {
     cluster.compact();
     assert_eq!(cluster.leader("t"), 2);
     assert_eq!(cluster.stored(2, "deleted"), [true, false]);
-    assert_eq!([2, 3].map(|id| cluster.stored(id, "deleted").len()), [2, 0]);
+    assert_eq!(cluster.stored(3, "deleted"), [false; 0]);
     cluster
 }
 
@@ -411,7 +411,7 @@ fn with_damage_that_no_peer_has(replicas: &[i32], min_isr: &str) -> Cluster {
     cluster.write_key("deleted", true);
     cluster.write_key("deleted", false);
     cluster.compact();
-    assert_eq!(cluster.stored(3, "deleted"), [false; 0]);
+    assert_eq!([2, 3].map(|id| cluster.stored(id, "deleted").len()), [2, 0]);
     cluster.run_for(31_000);
     corrupt_first_segment(&cluster, 2, 1500);
     cluster.replica(2, "t").report_damage(Offset(1));
