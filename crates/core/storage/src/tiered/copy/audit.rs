@@ -67,8 +67,8 @@ impl SegmentCopy {
         })
     }
 
-    /// Whether the transaction index agrees with the `derived` entries. Without the producer snapshot at the segment's base
-    /// offset, those may lack the transactions that began in deleted segments.
+    /// Whether the transaction index agrees with the `derived` entries. Those may lack transactions if a batch is corrupt,
+    /// or if the producer snapshot at the segment's base offset is missing.
     fn lists(&self, derived: &[AbortedTxn]) -> Result<bool, StorageError> {
         let stored = match self.files.txn_index.as_deref().map(|file| self.read_txn_index(file)) {
             None => Ok(Vec::new()),
@@ -78,16 +78,41 @@ impl SegmentCopy {
             Err(StorageError::Corrupt { .. }) => return Ok(false),
             stored => stored?,
         };
-        let is_exact = self.nearest_snapshot(self.base)?.0 == self.base;
-        let is_listed = |txn: &AbortedTxn| {
+        let entry_of = |txn: &AbortedTxn| {
             let at = stored.partition_point(|it| it.last_offset < txn.last_offset);
-            stored.get(at).is_some_and(|it| {
-                (it.producer_id, it.last_offset) == (txn.producer_id, txn.last_offset)
-                    && it.first_offset <= txn.first_offset
-                    && (it.first_offset == txn.first_offset || !is_exact)
-                    && it.last_stable_offset <= txn.last_stable_offset
-            })
+            stored.get(at)
         };
-        Ok(derived.iter().all(is_listed) && (stored.len() == derived.len() || !is_exact))
+        let mut is_equal = stored.len() == derived.len();
+        for txn in derived {
+            let Some(listed) = entry_of(txn).filter(|listed| covers(listed, txn)) else {
+                return Ok(false);
+            };
+            is_equal &= listed.first_offset == txn.first_offset;
+        }
+        Ok(is_equal
+            || self.nearest_snapshot(self.base)?.0 != self.base
+            || self.has_corrupt_batch()?)
     }
+
+    fn has_corrupt_batch(&self) -> Result<bool, StorageError> {
+        let path = self.loc.path(self.base, ext::LOG);
+        let mut scanner = Scanner::new(self.files.log.as_ref(), 0, self.size_bytes, SCAN_CHUNK);
+        loop {
+            let (position, entry) = match scanner.step().context("read", &path)? {
+                Step::Entry { position, entry } => (position, entry),
+                Step::End => return Ok(false),
+                Step::Invalid(_) => return Ok(true),
+            };
+            if scanner.verify(position, &entry).context("read", &path)?.is_err() {
+                return Ok(true);
+            }
+        }
+    }
+}
+
+/// Whether the `listed` entry makes consumers skip at least the records of the `derived` one.
+fn covers(listed: &AbortedTxn, derived: &AbortedTxn) -> bool {
+    (listed.producer_id, listed.last_offset) == (derived.producer_id, derived.last_offset)
+        && listed.first_offset <= derived.first_offset
+        && listed.last_stable_offset <= derived.last_stable_offset
 }

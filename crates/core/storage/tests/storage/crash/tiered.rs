@@ -520,6 +520,22 @@ fn an_audit_finds_a_lost_segment_and_rebuilds_a_lost_transaction_index() {
     assert_eq!([audit(Offset(0)), audit(aborting)], <[_; 2]>::default());
     let path = |base: Offset, extension| format!("{DIR}/{:020}.{extension}", base.0);
     let index = disk.get(path(aborting, "txnindex")).unwrap();
+    // A corrupt batch does not disprove the index, which the upload still needs after a repair.
+    let intact = disk.get(path(aborting, "log")).unwrap();
+    let copy =
+        open(&disk, &tiered(), clean()).unwrap().0.segment_to_copy(aborting).unwrap().unwrap();
+    let marker = ottla_protocol::records::batches(&intact)
+        .map(Result::unwrap)
+        .position(|it| it.header().is_control());
+    let before = ottla_protocol::records::batches(&intact).take(marker.unwrap());
+    let position: usize = before.map(|it| it.unwrap().bytes().len()).sum();
+    for (field, offset) in [("magic", 16), ("attributes", 22), ("producer id", 50)] {
+        let mut corrupt = intact.clone();
+        corrupt[position + offset] ^= 0x10;
+        disk.put(path(aborting, "log"), &corrupt);
+        assert_eq!(copy.audit().unwrap().transactions, None, "{field}");
+    }
+    disk.put(path(aborting, "log"), &intact);
     for lost in [path(aborting, "txnindex"), path(second, "log")] {
         disk.remove_file(Path::new(&lost)).unwrap();
     }
