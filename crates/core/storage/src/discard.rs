@@ -17,7 +17,7 @@ use crate::error::StorageError;
 use crate::location::{LogDisk, LogLocation};
 use crate::producers::TxnEnd;
 
-/// What the log directory's checkpoint says about a log.
+/// A log's entries in the recovery point checkpoint.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Evidence {
     /// The recovery point. Crash recovery handles the batches from there on.

@@ -28,7 +28,7 @@ use crate::scan::{SEEK_CHUNK, Scanner, Step};
 
 /// The extension of the temporary file to which a repair writes the corrected segment. Opening a
 /// log deletes any leftover file with this extension.
-const COPY: &str = "log.tmp";
+pub(crate) const COPY: &str = "log.tmp";
 
 /// A task that corrects one segment's empty batches that clients cannot parse. The caller calls
 /// [`SegmentRepair::step`] and [`Log::advance_repair`] in turn until the repair ends.

@@ -86,7 +86,9 @@ impl Verification {
             if let Some(producer_id) = found.context("read", &path)? {
                 self.on_abort(producer_id, entry.base_offset, &listed);
             }
-            entry.header.iter().for_each(|header| self.track(header));
+            if let Some(header) = &entry.header {
+                self.track(header);
+            }
         }
         if cursor.is_at_end() {
             self.check_end(loc, &cursor)?;

@@ -12,10 +12,8 @@ use crate::error::{Context, StorageError};
 use crate::location::{ext, parse_name};
 use crate::producers::TxnEnd;
 use crate::recovery::UNREPLAYED;
+use crate::repair::COPY;
 use crate::scan::SCAN_CHUNK;
-
-/// Opening a log deletes a leftover file with this extension.
-const COPY: &str = "log.tmp";
 
 impl Discard {
     /// Makes the changes. No broker may have the log open. After an interruption, plan them again.

@@ -19,7 +19,7 @@ const BLOCKED_FOR: Duration = Duration::from_secs(1);
 /// The most checked spans of a log. A reader whose span is dropped only needs another check.
 const CHECKED_MAX: usize = 1024;
 
-/// What a log knows about its intact and its damaged parts.
+/// The verification state of a log: its verified ranges, its damage and its pending repairs.
 #[derive(Default)]
 pub(crate) struct Trusted {
     /// Counts the changes of stored batches, other than appends.

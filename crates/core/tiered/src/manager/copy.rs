@@ -238,7 +238,9 @@ impl RemoteLogManager {
         }
         let SegmentAudit { transactions, missing_from, wrong_epoch_at, max_timestamp } =
             local.audit()?;
-        missing_from.or(wrong_epoch_at).into_iter().for_each(|at| partition.report_damage(at));
+        if let Some(offset) = missing_from.or(wrong_epoch_at) {
+            partition.report_damage(offset);
+        }
         let missing = missing_from
             .map(|first| format!("it lacks the offsets {first} to {}", local.next.plus(-1)));
         let wrong_epoch =
