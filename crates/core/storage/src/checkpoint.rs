@@ -29,6 +29,9 @@ pub const OWN_ROLLS: &str = "ottla:own-rolls";
 /// gone once Kafka or an earlier release has written the file.
 const CHECKSUM_PREFIX: &str = "ottla:crc:";
 
+/// The topic of the entry in [`RECOVERY_POINT`] that holds the checksum of all other entries.
+const FILE_CHECKSUM: &str = "ottla:crc";
+
 /// The prefix of the topic in an entry of [`RECOVERY_POINT`] that holds a log's [`gapless_from`](crate::Log::gapless_from).
 pub const GAPLESS_PREFIX: &str = "ottla:gapless:";
 
@@ -47,6 +50,8 @@ pub struct Checkpoint {
     pub corrupt: Offsets,
     /// The entries with the [`GAPLESS_PREFIX`], by their topics' names. They are not among `offsets`.
     pub gapless: Offsets,
+    /// Whether the file has a correct checksum of all its entries, so that this release was the last to write it.
+    pub is_verified: bool,
 }
 
 /// An error in the text of a checkpoint file.
@@ -68,6 +73,9 @@ pub enum InvalidCheckpoint {
         /// The expected format of an entry.
         expected: &'static str,
     },
+    /// The entries contradict the file's checksum.
+    #[error("the entries do not match their checksum")]
+    Checksum,
     /// The last line lacks its newline, so the file may be truncated.
     #[error("the last line has no newline and may be truncated")]
     Cut,
@@ -89,17 +97,14 @@ pub fn read(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Checkpoint, DirsE
     let path = dir.join(name);
     let parsed = match files::read_text(disk, &path) {
         Ok(None) => return Ok(Checkpoint::default()),
-        Ok(Some(text)) => parse(&text).map_err(|error| error.to_string()),
+        Ok(Some(text)) => parse(&text).and_then(verify).map_err(|error| error.to_string()),
         Err(DirsError::Malformed { what, .. }) => Err(what),
         Err(error) => return Err(error),
     };
-    Ok(match parsed {
-        Ok(entries) => verify(entries),
-        Err(what) => {
-            let damage = format!("ignoring the corrupt file {}: {what}", path.display());
-            Checkpoint { damage: Some(damage), ..Checkpoint::default() }
-        }
-    })
+    Ok(parsed.unwrap_or_else(|what| {
+        let damage = format!("ignoring the corrupt file {}: {what}", path.display());
+        Checkpoint { damage: Some(damage), ..Checkpoint::default() }
+    }))
 }
 
 /// Atomically and durably replaces the checkpoint file `name` in the log directory `dir`.
@@ -112,7 +117,11 @@ pub fn write<'a>(
     name: &str,
     offsets: impl IntoIterator<Item = (&'a str, PartitionIndex, Offset)>,
 ) -> Result<(), DirsError> {
-    let entries = Vec::from_iter(offsets);
+    let mut entries = Vec::from_iter(offsets);
+    // A recovery point proves that records were lost.
+    if name == RECOVERY_POINT {
+        entries.push((FILE_CHECKSUM, PartitionIndex(0), file_checksum(entries.iter().copied())));
+    }
     // A wrong log start offset would delete records, on the followers too.
     let protected = entries.iter().filter(|_| name == LOG_START);
     let checksums = Vec::from_iter(
@@ -125,7 +134,12 @@ pub fn write<'a>(
 }
 
 /// Compares the entries with their checksums, if the file has any.
-fn verify(mut entries: Offsets) -> Checkpoint {
+fn verify(mut entries: Offsets) -> Result<Checkpoint, InvalidCheckpoint> {
+    let stored = entries.remove(&(FILE_CHECKSUM.to_owned(), PartitionIndex(0)));
+    let others = entries.iter().map(|((topic, index), offset)| (topic.as_str(), *index, *offset));
+    if stored.is_some_and(|stored| stored != file_checksum(others)) {
+        return Err(InvalidCheckpoint::Checksum);
+    }
     let gapless = entries.extract_if(.., |(topic, _), _| topic.starts_with(GAPLESS_PREFIX));
     let gapless = Offsets::from_iter(
         gapless
@@ -137,7 +151,15 @@ fn verify(mut entries: Offsets) -> Checkpoint {
         checksums.is_empty()
             || checksums.get(&(checksum_key(topic), *index)) == Some(&checksum(*offset))
     });
-    Checkpoint { offsets, damage: None, corrupt, gapless }
+    Ok(Checkpoint { offsets, damage: None, corrupt, gapless, is_verified: stored.is_some() })
+}
+
+/// Returns the checksum of the entries in the order of their names. As in [`parse`], a repeated name keeps its last offset.
+fn file_checksum<'a>(entries: impl Iterator<Item = (&'a str, PartitionIndex, Offset)>) -> Offset {
+    let sorted =
+        BTreeMap::from_iter(entries.map(|(topic, index, offset)| ((topic, index), offset)));
+    let text = render(sorted.into_iter().map(|((topic, index), offset)| (topic, index, offset)));
+    Offset(ottla_protocol::crc32c(text.as_bytes()).into())
 }
 
 fn checksum_key(topic: &str) -> String {

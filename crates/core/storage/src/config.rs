@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ottla_config::{BrokerConfig, TopicSettings, keys};
-use ottla_protocol::ids::{Now, Offset};
+use ottla_protocol::ids::{LeaderEpoch, Now, Offset};
 
 /// The settings of one log: its topic's settings, values derived from them, and broker-wide limits.
 #[derive(Debug, Clone, PartialEq)]
@@ -103,6 +103,11 @@ pub struct OpenLog {
     pub clean: bool,
     /// Whether this release is known to have rolled the segments above the recovery point. It leaves no gaps there.
     pub has_own_rolls: bool,
+    /// Whether the offsets below the recovery point stay assigned if their records are lost. That is for an only replica,
+    /// whose recovery point has a correct checksum.
+    pub keeps_lost_end: bool,
+    /// The partition's leader epoch in the metadata, which no batch should exceed.
+    pub leader_epoch: Option<LeaderEpoch>,
     /// Whether the wall clock is too doubtful to expire producers.
     pub suspends_expiry: bool,
     /// The current time.

@@ -15,6 +15,7 @@ mod wrong_epochs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -48,6 +49,8 @@ pub struct RecoveryReport {
     pub scanned_bytes: u64,
     /// The truncation that recovery performed, if it found invalid or missing data.
     pub cut: Option<Cut>,
+    /// The offsets that [`OpenLog::keeps_lost_end`] has kept as a gap.
+    pub lost_end: Option<Range<Offset>>,
     /// The base offsets of the segments whose indexes were missing or malformed, and were rebuilt.
     pub rebuilt_indexes: Vec<Offset>,
     /// Whether the caller must flush the log, with [`Log::sync`] or [`crate::SharedFlush::run`],
@@ -59,7 +62,7 @@ pub struct RecoveryReport {
     pub has_truncated_corrupt_data: bool,
     /// The error in `leader-epoch-checkpoint`. The log may then not know where it diverges from another.
     pub wrong_epochs: Option<String>,
-    /// How the last batch contradicts the checkpoint, if crash recovery has sided with the checkpoint.
+    /// Why crash recovery has not adopted a batch's leader epoch.
     disputed_epoch: Option<String>,
 }
 
@@ -161,6 +164,7 @@ impl Log {
             log.truncate_fully_and_start_at(log.log_start, options.now.wall)?;
         }
         log.trusted.gapless_from = log.active_segment_base();
+        recovery.lost_end = log.keep_lost_end(options)?;
         log.check_last_epoch(
             last_batch.filter(|_| rebuilt_from.is_none() && !below_start),
             &mut recovery,
@@ -376,9 +380,14 @@ impl Log {
             }
             self.active.since_index = summary.since_index;
             self.next_offset = summary.next.max(segment.base);
-            if active && !self.is_tiered() {
-                recovery.disputed_epoch = summary.doubt_last_epoch(durable);
+            if !self.is_tiered() {
+                summary.doubt_last_epoch(durable);
+                if let Some(reached) = options.leader_epoch {
+                    summary.doubt_future_epoch(reached, &self.epochs);
+                }
             }
+            recovery.disputed_epoch =
+                summary.disputed_epoch.take().or(recovery.disputed_epoch.take());
             self.rebuild_epochs(&summary);
             let invalid = match invalid {
                 Some(defect) => {

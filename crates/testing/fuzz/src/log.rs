@@ -23,6 +23,8 @@ pub fn log(data: &[u8]) {
     let mode = input.u8();
     let options = OpenLog {
         has_own_rolls: false,
+        keeps_lost_end: false,
+        leader_epoch: None,
         suspends_expiry: false,
         recovery_point: Offset(i64::from(input.u8())),
         log_start_offset: Offset(i64::from(input.u8() / 4)),
@@ -50,6 +52,8 @@ pub fn log(data: &[u8]) {
     for clean in [true, false] {
         let options = OpenLog {
             has_own_rolls: false,
+            keeps_lost_end: false,
+            leader_epoch: None,
             suspends_expiry: false,
             recovery_point: Offset(0),
             log_start_offset: start,
@@ -189,6 +193,8 @@ fn small_files(records: &[u8]) -> Vec<u8> {
     disk.put(format!("{DIR}/{:020}.log", 0), records);
     let options = OpenLog {
         has_own_rolls: false,
+        keeps_lost_end: false,
+        leader_epoch: None,
         suspends_expiry: false,
         recovery_point: Offset(0),
         log_start_offset: Offset(0),

@@ -186,13 +186,19 @@ impl LogManager {
         }
         let replica = Replica { topic, index, state: partition, directory, recovery, path, is_new };
         match self.open_replica_log(&replica, config) {
-            Ok(OpenedLog { log, must_sync, high_watermark, is_emptied, is_candidate }) => {
+            Ok(OpenedLog {
+                log,
+                must_sync,
+                high_watermark,
+                has_damage,
+                is_emptied,
+                is_candidate,
+            }) => {
                 let name = PartitionName {
                     topic: ByteString::from(&*topic.name),
                     topic_id: topic.id,
                     index,
                 };
-                let has_damage = log.has_unreplayed_batches();
                 let opened = Partition::new(name, Arc::clone(directory), log, Arc::clone(config));
                 if partition.replicas.len() > 1 {
                     opened.restore_high_watermark(high_watermark);
@@ -314,27 +320,15 @@ impl LogManager {
     ) -> Result<OpenedLog, OpenError> {
         let &Replica { topic, index, recovery, ref path, .. } = replica;
         let has_topic_id = self.remove_predecessor(replica)?;
-        let (recovery_point, mut log_start_offset) = recovery.offsets(&topic.name, index);
+        let mut options = self.open_options(replica, has_topic_id);
         if let Some(by_id) = &recovery.log_starts_by_id
             && topic_config.tiering().is_some()
         {
-            log_start_offset =
-                by_id.confirm(self.ctx.disk(), path, topic, index, log_start_offset)?;
+            options.log_start_offset =
+                by_id.confirm(self.ctx.disk(), path, topic, index, options.log_start_offset)?;
         }
+        let OpenLog { log_start_offset, clean, now, .. } = options;
         let high_watermark = recovery.high_watermark(&topic.name, index);
-        // Always recover a log that is opened after startup: a full disk may have interrupted its creation.
-        let clean = recovery.is_clean() && !self.ctx.is_serving();
-        let now = self.ctx.runtime.now();
-        let has_own_rolls = recovery.has_own_rolls(&topic.name, index);
-        let suspends_expiry = self.ctx.cache.clock().suspends_expiry(now);
-        let options = OpenLog {
-            recovery_point,
-            log_start_offset,
-            clean,
-            has_own_rolls,
-            suspends_expiry,
-            now,
-        };
         let config = self.ctx.cache.config();
         let settings =
             LogSettings::new(Arc::clone(topic_config), &config, self.ctx.runtime.random());
@@ -384,7 +378,29 @@ impl LogManager {
         }
         // Keep the checkpointed offsets until here: after an error, the retry needs them.
         recovery.forget(&topic.name, index);
-        Ok(OpenedLog { log, must_sync, high_watermark, is_emptied, is_candidate })
+        let has_damage = log.has_unreplayed_batches() || recovered.lost_end.is_some();
+        Ok(OpenedLog { log, must_sync, high_watermark, has_damage, is_emptied, is_candidate })
+    }
+
+    fn open_options(&self, replica: &Replica<'_>, has_topic_id: bool) -> OpenLog {
+        let &Replica { topic, index, recovery, state, .. } = replica;
+        let (recovery_point, log_start_offset) = recovery.offsets(&topic.name, index);
+        let now = self.ctx.runtime.now();
+        // Any other replica copies its lost end from the leader.
+        let is_only_replica = state.replicas.len() == 1;
+        OpenLog {
+            recovery_point,
+            log_start_offset,
+            // Always recover a log that is opened after startup: a full disk may have interrupted its creation.
+            clean: recovery.is_clean() && !self.ctx.is_serving(),
+            has_own_rolls: recovery.has_own_rolls(&topic.name, index),
+            keeps_lost_end: is_only_replica
+                && has_topic_id
+                && recovery.has_verified_recovery_points,
+            leader_epoch: Some(state.leader_epoch),
+            suspends_expiry: self.ctx.cache.clock().suspends_expiry(now),
+            now,
+        }
     }
 
     /// Whether a power failure may have hit the log, and perhaps the other nodes too.
@@ -561,6 +577,16 @@ fn report_recovery(topic: &str, index: PartitionIndex, report: &RecoveryReport) 
     if let Some(why) = &report.wrong_epochs {
         tracing::warn!(topic, partition = index.0, "the leader epoch checkpoint is wrong: {why}");
     }
+    if let Some(lost) = &report.lost_end {
+        tracing::error!(
+            topic,
+            partition = index.0,
+            "the only replica has lost the synced offsets {} to {}, so consumers stop there; \
+             see docs/DISASTER-RECOVERY.md#corrupt-log",
+            lost.start,
+            lost.end.plus(-1)
+        );
+    }
     match &report.cut {
         Some(cut) => tracing::warn!(
             topic, partition = index.0, removed_bytes = cut.removed_bytes, kept = ?cut.kept,
@@ -590,6 +616,8 @@ struct OpenedLog {
     must_sync: bool,
     /// The checkpointed high watermark.
     high_watermark: Offset,
+    /// Whether opening the log has found damage, which the scrub must report.
+    has_damage: bool,
     /// Whether the log has lost all its records.
     is_emptied: bool,
     /// See [`Partition::mark_recovery_candidate`].

@@ -28,6 +28,8 @@ pub(super) struct RecoveryState {
     missing_logs: checkpoint::Offsets,
     /// Whether the recovery points have [`checkpoint::OWN_ROLLS`].
     has_own_rolls: bool,
+    /// See [`checkpoint::Checkpoint::is_verified`].
+    pub(super) has_verified_recovery_points: bool,
     recovery_points: Mutex<checkpoint::Offsets>,
     gapless: Mutex<checkpoint::Offsets>,
     log_starts: Mutex<checkpoint::Offsets>,
@@ -167,7 +169,7 @@ fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryStat
         }
         Ok(found)
     };
-    let checkpoint::Checkpoint { offsets: mut recovery_points, gapless, .. } =
+    let checkpoint::Checkpoint { offsets: mut recovery_points, gapless, is_verified, .. } =
         read(checkpoint::RECOVERY_POINT)?;
     let own_rolls = recovery_points.remove(&(checkpoint::OWN_ROLLS.to_owned(), PartitionIndex(0)));
     let mut missing_logs = recovery_points.clone();
@@ -178,6 +180,7 @@ fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryStat
     Ok(RecoveryState {
         missing_logs,
         has_own_rolls: own_rolls.is_some(),
+        has_verified_recovery_points: is_verified,
         recovery_points: Mutex::new(recovery_points),
         gapless: Mutex::new(gapless),
         log_starts: Mutex::new(read(checkpoint::LOG_START)?.offsets),

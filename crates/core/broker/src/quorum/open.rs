@@ -267,6 +267,8 @@ fn open_log(
 ) -> Result<Log, QuorumError> {
     let options = OpenLog {
         has_own_rolls: false,
+        keeps_lost_end: false,
+        leader_epoch: None,
         suspends_expiry: false,
         recovery_point: Offset::ZERO,
         log_start_offset: Offset::ZERO,

@@ -107,7 +107,7 @@ impl ReplicaManager {
     }
 
     pub(super) fn end_attempt(&self, partition: &Partition, offset: Offset, outcome: Outcome) {
-        if matches!(outcome, Outcome::Repaired { .. }) {
+        if matches!(outcome, Outcome::Repaired { .. } | Outcome::Intact) {
             self.withdraw_new_copy(partition);
         }
         let (name, now) = (&partition.name, self.runtime.monotonic());

@@ -150,7 +150,11 @@ impl Repairs {
                 state.repaired.push(place.0);
                 suspect.due = Some(now.plus(DELAY_MIN));
             }
-            Outcome::Failed(failure) => suspect.back_off(Some(failure), now),
+            Outcome::Failed(failure) => {
+                suspect.back_off(Some(failure), now);
+                // The peer may be damaged by the time at which a new copy becomes possible.
+                suspect.survey = None;
+            }
             Outcome::Unreadable => suspect.back_off(None, now),
             Outcome::Surveying { survey, bytes } => {
                 suspect.due = Some(now.plus(pause_after(bytes)));

@@ -213,6 +213,8 @@ fn a_snapshot_of_the_replicas_is_sorted_by_topic_id_and_index() {
     for &(topic_id, index) in ids.iter().rev() {
         let options = OpenLog {
             has_own_rolls: false,
+            keeps_lost_end: false,
+            leader_epoch: None,
             suspends_expiry: false,
             recovery_point: zero,
             log_start_offset: zero,

@@ -1,9 +1,11 @@
-//! Keeps the evidence that a segment's `.log` file was lost, so that reads stop there until a repair.
+//! Keeps the evidence that a segment's `.log` file or the log's end was lost, so that reads stop there until a repair.
 //!
 //! Without its first segment, a log would start later, and its followers would delete the same records. The leader epoch
 //! checkpoint shows the earlier start, because it is trimmed with the log. After a crash it may be outdated, so an index
 //! file of the lost segment must agree. If both mislead, the peers have no records there either, and the log starts later
 //! after all.
+
+use std::ops::Range;
 
 use ottla_protocol::ids::Offset;
 
@@ -12,7 +14,7 @@ use crate::config::OpenLog;
 use crate::disk::OpenMode;
 use crate::error::StorageError;
 use crate::location::ext;
-use crate::log::Log;
+use crate::log::{Active, Log};
 use crate::segment::{Segment, can_reach};
 
 impl Log {
@@ -26,6 +28,11 @@ impl Log {
         let is_examined = self.loc.policy.is_some() && !is_mirror;
         if is_examined && let Some(base) = self.lost_first_segment(files, options) {
             self.insert_first_segment(base, files, options)?;
+            self.trusted.has_inferred_first_segment = true;
+        }
+        let start = self.known_start(options).unwrap_or(options.log_start_offset);
+        if self.segments.is_empty() && self.must_keep_lost_end(start, options) {
+            self.insert_first_segment(start, files, options)?;
         }
         for (base, sizes) in std::mem::take(&mut files.orphans) {
             let is_evidence =
@@ -46,6 +53,41 @@ impl Log {
         Ok(())
     }
 
+    /// Continues a log that ends below its recovery point in a new segment there, so that no offset is assigned twice.
+    /// Returns the gap, at which reads stop.
+    pub(super) fn keep_lost_end(
+        &mut self,
+        options: OpenLog,
+    ) -> Result<Option<Range<Offset>>, StorageError> {
+        let lost = self.next_offset..options.recovery_point;
+        if lost.is_empty() || !self.must_keep_lost_end(self.active_segment_base(), options) {
+            return Ok(None);
+        }
+        if let Some(last) = self.segments.last_mut() {
+            last.seal(&self.loc, &self.settings)?;
+        }
+        self.segments.push(Segment::create(&self.loc, lost.end, &self.settings, options.now.wall)?);
+        self.loc.sync_dir()?;
+        self.active = Active::default();
+        self.next_offset = lost.end;
+        // With a lower recovery point, the next crash recovery would truncate the log at the gap.
+        self.unsynced.flushed = lost.end;
+        Ok(Some(lost))
+    }
+
+    /// Whether a log whose last segment is at `base` must reach its recovery point. A mirror copies its end again, and a
+    /// tiered log compares its end with remote storage.
+    fn must_keep_lost_end(&self, base: Offset, options: OpenLog) -> bool {
+        let has_other_source = self.settings.topic.ottla_mirror_state.is_some() || self.is_tiered();
+        let end = options.recovery_point;
+        options.keeps_lost_end && !has_other_source && base < end && can_reach(base, end)
+    }
+
+    /// The log start offset as the checkpoints know it; `None` without leader epochs.
+    fn known_start(&self, options: OpenLog) -> Option<Offset> {
+        Some(self.epochs.entries().first()?.start_offset.max(options.log_start_offset))
+    }
+
     /// Marks the closed segment whose batches end before the orphan at `base`. Returns whether there is one.
     fn mark_gap_at(&mut self, base: Offset) -> bool {
         let at = self.segment_at(base);
@@ -57,13 +99,14 @@ impl Log {
 
     fn lost_first_segment(&self, files: &Files, options: OpenLog) -> Option<Offset> {
         let first = self.segments.first()?.base;
-        let start = self.epochs.entries().first()?.start_offset.max(options.log_start_offset);
+        let start = self.known_start(options)?;
         // Crash recovery would truncate the log at a gap above the recovery point.
         if !self.settings.keeps_start_locally || start >= first || options.recovery_point < first {
             return None;
         }
         // A crash can interrupt retention anywhere, but a log without retention never loses its first segment.
-        let may_be_retention = files.had_leftovers || options.recovery_point == first;
+        let may_be_retention =
+            !options.clean && (files.had_leftovers || options.recovery_point == first);
         if may_be_retention && self.settings.topic.cleanup_policy.delete {
             return None;
         }

@@ -2,7 +2,7 @@
 
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 
-use crate::epochs::EpochEntry;
+use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{Context, StorageError};
 use crate::location::{LogLocation, ext};
 use crate::resync::{Place, resume_after};
@@ -40,24 +40,56 @@ pub(super) struct ScanSummary {
     last: Option<Offset>,
     pub(super) since_index: u32,
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
+    /// Why a batch's leader epoch is not among `epochs`.
+    pub(super) disputed_epoch: Option<String>,
 }
 
 impl ScanSummary {
     pub(super) const fn new(base: Offset) -> Self {
-        Self { next: base, first: None, last: None, since_index: 0, epochs: Vec::new() }
+        Self {
+            next: base,
+            first: None,
+            last: None,
+            since_index: 0,
+            epochs: Vec::new(),
+            disputed_epoch: None,
+        }
     }
 
     /// Takes the checkpoint's leader epoch for a durable last batch that alone has a higher one, until a peer decides.
-    /// Returns the contradiction.
-    pub(super) fn doubt_last_epoch(&mut self, durable: Durable<'_>) -> Option<String> {
-        let &(own, start) = self.epochs.last().filter(|(_, start)| Some(*start) == self.last)?;
-        let listed = durable.epochs.iter().rfind(|entry| entry.start_offset <= start)?.epoch;
-        if self.next > durable.end || own <= listed {
-            return None;
+    pub(super) fn doubt_last_epoch(&mut self, durable: Durable<'_>) {
+        let Some((own, start)) = self.lone_last_epoch() else { return };
+        let listed = durable.epochs.iter().rfind(|entry| entry.start_offset <= start);
+        if let Some(listed) = listed
+            && self.next <= durable.end
+            && own > listed.epoch
+        {
+            self.replace_last_epoch(listed.epoch);
         }
-        self.epochs.pop();
+    }
+
+    /// Doubts a last batch that alone has a leader epoch above the metadata's, which is `reached`. The epochs that were
+    /// `known` before the scan may show that the metadata is stale instead.
+    pub(super) fn doubt_future_epoch(&mut self, reached: LeaderEpoch, known: &EpochCache) {
+        let Some((own, start)) = self.lone_last_epoch() else { return };
+        let previous = self.epochs.iter().rev().nth(1).map(|(epoch, _)| *epoch);
+        let expected = known.epoch_at(start).max(previous).unwrap_or(reached);
+        if own > reached.max(expected) {
+            self.replace_last_epoch(expected);
+        }
+    }
+
+    /// The last leader epoch and its start, if only the last batch has it.
+    fn lone_last_epoch(&self) -> Option<(LeaderEpoch, Offset)> {
+        self.epochs.last().copied().filter(|(_, start)| Some(*start) == self.last)
+    }
+
+    fn replace_last_epoch(&mut self, listed: LeaderEpoch) {
+        let Some((own, start)) = self.epochs.pop() else { return };
         self.add_epoch(listed, start);
-        Some(format!("it lists epoch {listed} for the last batch, which has epoch {own}"))
+        self.disputed_epoch = Some(format!(
+            "it lists epoch {listed} for the batch at offset {start}, which has epoch {own}"
+        ));
     }
 
     /// Passes the damage that ends before `end`. Only the checkpoint knows its leader epochs.
@@ -108,6 +140,7 @@ impl Reindexer<'_> {
             let Some(resumed) = self.end_of_damage(segment, damage, end, durable)? else {
                 return Ok(defect);
             };
+            summary.doubt_last_epoch(durable);
             summary.skip_to(resumed.offset, durable.epochs);
             start = resumed.position;
         }

@@ -65,6 +65,10 @@ impl Log {
             // Kafka's compaction leaves no trace of a segment's last batches.
             if self.segments.get(at + 1).is_some_and(|following| progress.next < following.base) {
                 self.producers.on_gap();
+                let extent = self.extent(at)?;
+                progress.has_passed_damage |= extent.is_gapless
+                    && extent.end > self.log_start
+                    && extent.suspects_gap_from(progress.next);
             }
             if rebuilt_from.is_some() {
                 self.restore_base_snapshot(at + 1)?;

@@ -66,11 +66,9 @@ impl Log {
 
     /// Restores [`Self::gapless_from`] in a log that no other program has changed since.
     pub fn restore_gapless_from(&mut self, from: Offset) {
-        // An empty first segment may stand for one that retention was deleting during a crash.
-        let lowest = match self.segments.as_slice() {
-            [first, second, ..] if first.size == 0 => second.base,
-            _ => from,
-        };
+        // An inferred first segment may stand for one that retention or an operator has deleted.
+        let second = self.segments.get(1).filter(|_| self.trusted.has_inferred_first_segment);
+        let lowest = second.map_or(from, |second| second.base);
         self.trusted.gapless_from = self.trusted.gapless_from.min(from.max(lowest));
     }
 

@@ -36,6 +36,8 @@ pub(crate) struct Trusted {
     pub(crate) ignores_epochs: bool,
     /// See [`Log::gapless_from`].
     pub(crate) gapless_from: Offset,
+    /// Whether opening the log has inserted an empty first segment, because the leader epochs begin earlier.
+    pub(crate) has_inferred_first_segment: bool,
     /// The start of a replay of the producer state that has passed damage.
     pub(crate) unreplayed_from: Option<Offset>,
     /// See [`Log::has_replaced_segments`].

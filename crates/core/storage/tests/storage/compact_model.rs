@@ -99,6 +99,8 @@ fn run(operations: &[Operation]) {
                 drop(log);
                 let options = ottla_storage::OpenLog {
                     has_own_rolls: false,
+                    keeps_lost_end: false,
+                    leader_epoch: None,
                     suspends_expiry: false,
                     recovery_point: if stop { point } else { Offset(0) },
                     clean: stop,

@@ -14,12 +14,12 @@ use crate::common::*;
 use crate::compaction::*;
 use crate::verified_reads::open_verifying;
 
-fn one_segment() -> LogSettings {
+pub(crate) fn one_segment() -> LogSettings {
     small().with_topic(|topic| topic.segment_bytes = 1 << 20)
 }
 
 /// Writes a committed, an aborted and a committed transaction of one producer, at the offsets 0 to 8.
-fn transactions(settings: &LogSettings) -> (MemDisk, Log, Model) {
+pub(crate) fn transactions(settings: &LogSettings) -> (MemDisk, Log, Model) {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (mut log, _) = open(&disk, settings, clean()).unwrap();
     let mut model = Model::default();
@@ -30,16 +30,16 @@ fn transactions(settings: &LogSettings) -> (MemDisk, Log, Model) {
     (disk, log, model)
 }
 
-fn first_damage(log: &Log) -> Option<DamageSite> {
+pub(crate) fn first_damage(log: &Log) -> Option<DamageSite> {
     log.damage_site(log.examine(Offset(0)).unwrap()?.run()).unwrap()
 }
 
-fn offsets(log: &Log) -> Vec<i64> {
+pub(crate) fn offsets(log: &Log) -> Vec<i64> {
     committed(log).0.iter().map(|record| record.offset).collect()
 }
 
 /// Changes the bytes of the batch at `offset` in the first segment.
-fn change_batch(disk: &MemDisk, offset: i64, change: impl FnOnce(&mut [u8])) {
+pub(crate) fn change_batch(disk: &MemDisk, offset: i64, change: impl FnOnce(&mut [u8])) {
     let mut bytes = disk.get(segment_path(0)).unwrap();
     let all = ottla_protocol::records::batches(&bytes).flatten();
     let start: usize =

@@ -282,18 +282,35 @@ fn the_clean_shutdown_file_is_deleted_durably_at_startup() {
 fn checkpoints_match_kafkas_format() {
     let text = "0\n2\na.b-c 0 3\na.b-c 1 0\n";
     let disk = MemDisk::new();
-    disk.put("/a/recovery-point-offset-checkpoint", text.as_bytes());
-    let read = checkpoint::read(&disk, Path::new("/a"), RECOVERY_POINT).unwrap();
+    disk.put("/a/replication-offset-checkpoint", text.as_bytes());
+    let read = checkpoint::read(&disk, Path::new("/a"), checkpoint::HIGH_WATERMARK).unwrap();
     let entry = |p, o| (("a.b-c".to_owned(), PartitionIndex(p)), Offset(o));
     assert_eq!(read.damage, None);
     assert_eq!(read.offsets, [entry(0, 3), entry(1, 0)].into());
     let entries = read.offsets.iter().map(|((t, p), o)| (t.as_str(), *p, *o));
-    checkpoint::write(&disk, Path::new("/a"), RECOVERY_POINT, entries).unwrap();
+    checkpoint::write(&disk, Path::new("/a"), checkpoint::HIGH_WATERMARK, entries).unwrap();
     let disk = disk.crash_drop_all();
-    assert_eq!(disk.get("/a/recovery-point-offset-checkpoint").unwrap(), text.as_bytes());
-    assert_eq!(disk.tree(), ["/a/", "/a/recovery-point-offset-checkpoint"]);
+    assert_eq!(disk.get("/a/replication-offset-checkpoint").unwrap(), text.as_bytes());
+    assert_eq!(disk.tree(), ["/a/", "/a/replication-offset-checkpoint"]);
     assert_eq!(checkpoint::render([]), "0\n0\n");
     assert!(checkpoint::parse("").unwrap().is_empty());
+}
+
+#[test]
+fn any_wrong_bit_voids_the_evidence_of_the_recovery_points() {
+    let (disk, path) = (MemDisk::with_dirs(&["/a"]), "/a/recovery-point-offset-checkpoint");
+    let entries = [("b", PartitionIndex(1), Offset(70)), ("a", PartitionIndex(0), Offset(3))];
+    checkpoint::write(&disk, Path::new("/a"), RECOVERY_POINT, entries).unwrap();
+    let read = || checkpoint::read(&disk, Path::new("/a"), RECOVERY_POINT).unwrap();
+    let (original, intact) = (disk.get(path).unwrap(), read());
+    assert!(intact.is_verified);
+    assert_eq!(intact.offsets.len(), 2);
+    for bit in 0..original.len() * 8 {
+        let mut bytes = original.clone();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        disk.put(path, &bytes);
+        assert!(!read().is_verified || read() == intact, "bit {bit}");
+    }
 }
 
 #[test]

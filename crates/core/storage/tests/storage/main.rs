@@ -27,6 +27,7 @@ mod kafka_semantics;
 mod log;
 mod log_loader;
 mod log_model;
+mod lost_offsets;
 mod mirror_append;
 mod producer_state;
 mod repair;

@@ -47,6 +47,8 @@ impl FutureLog {
         let (start, _, _) = partition.read_to_copy(Offset::ZERO, 0)?;
         let options = OpenLog {
             has_own_rolls: false,
+            keeps_lost_end: false,
+            leader_epoch: None,
             suspends_expiry: false,
             recovery_point: Offset::ZERO,
             log_start_offset: if is_new { start } else { Offset::ZERO },

@@ -42,6 +42,8 @@ pub(crate) fn small() -> LogSettings {
 pub(crate) fn unclean(recovery_point: Offset) -> OpenLog {
     OpenLog {
         has_own_rolls: false,
+        keeps_lost_end: false,
+        leader_epoch: None,
         suspends_expiry: false,
         recovery_point,
         log_start_offset: Offset(0),
@@ -53,6 +55,8 @@ pub(crate) fn unclean(recovery_point: Offset) -> OpenLog {
 pub(crate) fn clean() -> OpenLog {
     OpenLog {
         has_own_rolls: false,
+        keeps_lost_end: false,
+        leader_epoch: None,
         suspends_expiry: false,
         recovery_point: Offset(0),
         log_start_offset: Offset(0),

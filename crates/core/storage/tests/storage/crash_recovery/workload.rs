@@ -109,6 +109,8 @@ pub(crate) fn open(disk: &MemDisk, config: &LogSettings, now: Now) -> Result<Log
     CleanShutdown::delete(disk, root)?;
     let options = OpenLog {
         has_own_rolls: false,
+        keeps_lost_end: false,
+        leader_epoch: None,
         suspends_expiry: false,
         recovery_point: offset(RECOVERY_POINT)?,
         log_start_offset: offset(LOG_START)?,

@@ -1,0 +1,107 @@
+//! Logs that have lost their first segment or their end, or whose last leader epoch is wrong, when they are opened.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use ottla_protocol::ids::Offset;
+use ottla_storage::discard::{Discard, Evidence};
+use ottla_storage::{Disk, OpenLog};
+use ottla_testkit::MemDisk;
+
+use crate::common::*;
+use crate::damage::{change_batch, first_damage, offsets, one_segment, transactions};
+use crate::verified_reads::open_verifying;
+
+fn remove_segment(disk: &MemDisk, base: i64) {
+    disk.remove_file(Path::new(&segment_path(base))).unwrap();
+}
+
+#[test]
+fn an_only_replica_stops_readers_at_its_lost_end_and_reuses_no_offset() {
+    let losses: [(&str, i64, fn(&MemDisk)); 4] = [
+        ("zeroed", 5, |disk| change_batch(disk, 5, |tail| tail.fill(0))),
+        ("cut", 8, |disk| {
+            let bytes = disk.get(segment_path(0)).unwrap();
+            disk.put(segment_path(0), &bytes[..bytes.len() - 1]);
+        }),
+        ("emptied", 0, |disk| disk.put(segment_path(0), &[])),
+        ("deleted", 0, |disk| remove_segment(disk, 0)),
+    ];
+    for (name, first_lost, lose) in losses {
+        for clean in [true, false] {
+            let (disk, mut log, _) = transactions(&one_segment());
+            flush(&mut log);
+            if clean {
+                log.close(at(0)).unwrap();
+            }
+            lose(&disk);
+            let options = OpenLog { keeps_lost_end: true, clean, ..unclean(Offset(9)) };
+            let gapless_from =
+                open_verifying(&disk, one_segment(), options).gapless_from().unwrap();
+
+            // The evidence outlasts a crash.
+            let disk = disk.crash_drop_all();
+            let mut log = open_verifying(&disk, one_segment(), OpenLog { clean: false, ..options });
+            log.restore_gapless_from(gapless_from);
+            assert_eq!(log.log_end_offset(), Offset(9), "{name}, {clean}");
+            let damage = first_damage(&log).unwrap().damage;
+            assert!(damage.kind.is_proven(), "{name}, {clean}");
+            assert_eq!(damage.offset, Offset(first_lost), "{name}, {clean}");
+        }
+    }
+}
+
+#[test]
+fn a_discard_of_a_lost_end_commits_no_aborted_transaction() {
+    let (disk, mut log, _) = transactions(&one_segment());
+    flush(&mut log);
+    drop(log);
+    change_batch(&disk, 5, |tail| tail.fill(0));
+    let options = OpenLog { keeps_lost_end: true, ..unclean(Offset(9)) };
+    let mut log = open_verifying(&disk, one_segment(), options);
+    let evidence = Evidence { recovery_point: Some(Offset(9)), gapless_from: log.gapless_from() };
+    log.close(at(0)).unwrap();
+    let discard = Discard::plan(Arc::new(disk.clone()), Path::new(DIR), evidence).unwrap();
+    discard.execute().unwrap();
+
+    let mut log = open_verifying(&disk, one_segment(), OpenLog { clean: true, ..options });
+    log.on_high_watermark(Offset(9));
+    assert!(first_damage(&log).is_none());
+    assert_eq!(log.last_stable_offset(Offset(9)), Offset(9));
+    assert_eq!(offsets(&log), [0, 1]);
+}
+
+#[test]
+fn after_a_graceful_shutdown_a_lost_first_segment_never_passes_for_retention() {
+    let mut settings = one_segment();
+    settings.keeps_start_locally = true;
+    let (disk, mut log, _) = transactions(&settings);
+    log.roll(at(0)).unwrap();
+    log.close(at(0)).unwrap();
+    remove_segment(&disk, 0);
+    let log = open_verifying(&disk, settings, OpenLog { recovery_point: Offset(9), ..clean() });
+    assert_eq!(log.log_start_offset(), Offset(0));
+    assert_eq!(first_damage(&log).unwrap().damage.offset, Offset(0));
+}
+
+#[test]
+fn crash_recovery_does_not_adopt_a_raised_leader_epoch_before_other_damage() {
+    let (disk, mut log, _) = transactions(&one_segment());
+    flush(&mut log);
+    drop(log);
+    change_batch(&disk, 8, |marker| marker[69] ^= 1);
+    change_batch(&disk, 6, |batch| batch[13] ^= 1);
+    let log = open_verifying(&disk, one_segment(), unclean(Offset(9)));
+    assert_eq!(log.latest_epoch(), Some(EPOCH));
+}
+
+#[test]
+fn crash_recovery_does_not_adopt_an_unsynced_leader_epoch_that_the_metadata_lacks() {
+    let (disk, mut log, _) = transactions(&one_segment());
+    flush(&mut log);
+    drop(log);
+    change_batch(&disk, 8, |marker| marker[13] ^= 1);
+    let options = OpenLog { leader_epoch: Some(EPOCH), ..unclean(Offset(3)) };
+    let log = open_verifying(&disk, one_segment(), options);
+    assert_eq!((log.latest_epoch(), log.log_end_offset()), (Some(EPOCH), Offset(9)));
+}
