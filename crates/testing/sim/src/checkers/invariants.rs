@@ -55,7 +55,7 @@ struct Decrease {
     is_electable: bool,
     /// Whether the replica had no records, or the partition was allowed to lose some.
     may_lose_records: bool,
-    /// Whether the replica has emptied a compacted log.
+    /// Whether the replica has dropped all retained offsets of a compacted log.
     restarts_copy: bool,
     /// Whether a replica has deleted all offsets below the former high watermark.
     is_deleted: bool,
@@ -145,6 +145,8 @@ impl InvariantChecker {
         let known_start = self.log_starts.entry(partition_id).or_default();
         *known_start = offsets.map_or(0, |offsets| offsets.start).max(*known_start);
         let log_start_max = *known_start;
+        // A follower that may have diverged below the log start offset first truncates to there, and then empties its log.
+        let has_no_retained_offset = is_empty || partition.log_end_offset().0 < log_start_max;
         let was_empty = std::mem::replace(&mut seen.is_empty, is_empty);
         if !is_same_epoch || high_watermark >= before {
             return Ok(());
@@ -156,7 +158,7 @@ impl InvariantChecker {
             is_electable: state
                 .is_some_and(|state| state.isr.contains(&id) || state.elr.contains(&id)),
             may_lose_records: was_empty || self.lossy.contains(&partition_id),
-            restarts_copy: is_empty && partition.topic_settings().cleanup_policy.compact,
+            restarts_copy: has_no_retained_offset && partition.topic_settings().cleanup_policy.compact,
             is_deleted: before <= log_start_max,
         };
         if !decrease.is_excused() {
