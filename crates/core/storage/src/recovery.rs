@@ -382,9 +382,7 @@ impl Log {
             self.next_offset = summary.next.max(segment.base);
             if !self.is_tiered() {
                 summary.doubt_last_epoch(durable);
-                if let Some(reached) = options.leader_epoch {
-                    summary.doubt_future_epoch(reached, &self.epochs);
-                }
+                summary.doubt_future_epoch(options.leader_epoch, &self.epochs);
             }
             recovery.disputed_epoch =
                 summary.disputed_epoch.take().or(recovery.disputed_epoch.take());

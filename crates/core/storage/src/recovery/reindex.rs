@@ -70,8 +70,8 @@ impl ScanSummary {
 
     /// Doubts a last batch that alone has a leader epoch above the metadata's, which is `reached`. The epochs that were
     /// `known` before the scan may show that the metadata is stale instead.
-    pub(super) fn doubt_future_epoch(&mut self, reached: LeaderEpoch, known: &EpochCache) {
-        let Some((own, start)) = self.lone_last_epoch() else { return };
+    pub(super) fn doubt_future_epoch(&mut self, reached: Option<LeaderEpoch>, known: &EpochCache) {
+        let Some(((own, start), reached)) = self.lone_last_epoch().zip(reached) else { return };
         let previous = self.epochs.iter().rev().nth(1).map(|(epoch, _)| *epoch);
         let expected = known.epoch_at(start).max(previous).unwrap_or(reached);
         if own > reached.max(expected) {
