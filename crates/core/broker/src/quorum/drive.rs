@@ -17,7 +17,7 @@ use ottla_raft::{
 use ottla_runtime::wait::{Promise, Wakes};
 use ottla_storage::{StorageError, is_temporary};
 
-use super::retention::Retention;
+use super::retention::{Kept, Retention};
 use super::status::StateGuard;
 use super::synced_end::SyncedEnd;
 use super::{
@@ -365,11 +365,17 @@ impl MetadataQuorum {
             drop(self.submit_locally(Now { wall, ..now }, command));
         }
         self.maybe_heal(now);
+        self.maybe_scrub(now.monotonic);
         self.state.lock().next_step().min(watch)
     }
 
-    /// Writes a snapshot of the committed image, then deletes the snapshots and segments beyond retention.
+    /// Runs [`QuorumJob::SnapshotMetadata`].
     pub(crate) fn run_snapshot(&self) {
+        self.take_snapshot(Kept::WithinLimits);
+    }
+
+    /// Writes a snapshot of the committed image, then deletes the snapshots and segments that are not `kept`.
+    pub(super) fn take_snapshot(&self, kept: Kept) {
         let (image, kraft_version, voters) = {
             let mut state = self.state.lock();
             if !state.controller.can_snapshot() {
@@ -399,19 +405,23 @@ impl MetadataQuorum {
         }
         drop(state);
         if written.is_ok()
-            && let Err(error) = self.enforce_retention(now)
+            && let Err(error) = self.enforce_retention(kept, now)
         {
             tracing::warn!("failed to delete old metadata segments: {error}");
         }
     }
 
-    fn enforce_retention(&self, now: Now) -> Result<(), QuorumError> {
+    fn enforce_retention(&self, kept: Kept, now: Now) -> Result<(), QuorumError> {
         let mut state = self.state.lock();
         let retention = Retention::new(&self.cache.config(), state.log.size_bytes(), now.wall);
         let mut snapshots = state.snapshots.clone();
         snapshots.retain(|snapshot| snapshot.end >= state.log.log_start_offset());
-        let oldest =
-            state.unlocked(|| retention.oldest_retained(&*self.disk, &self.dir, &snapshots));
+        let oldest = match kept {
+            Kept::WithinLimits => {
+                state.unlocked(|| retention.oldest_retained(&*self.disk, &self.dir, &snapshots))
+            }
+            Kept::OnlyNewest => snapshots.last().copied(),
+        };
         let Some(oldest) = oldest else { return Ok(()) };
         state.snapshots.retain(|snapshot| *snapshot >= oldest);
         state.log.increase_log_start_offset(oldest.end);

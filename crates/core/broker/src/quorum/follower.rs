@@ -191,7 +191,7 @@ impl MetadataQuorum {
                     if self.may_log_follow_error(now) {
                         tracing::error!(
                             "failed to replicate the metadata log: the leader sent an invalid \
-                             batch at offset {}; if this persists, restart the active controller and check its disk",
+                             batch at offset {}; if this persists, check the disk of the active controller",
                             state.log.log_end_offset()
                         );
                     }
@@ -245,7 +245,7 @@ impl MetadataQuorum {
                 self.state.lock().raft.fetch_failed(number, FetchFailure::Other, now);
                 if self.may_log_follow_error(now) {
                     tracing::error!(
-                        "failed to replicate the metadata log: {error}; restart the active controller"
+                        "failed to replicate the metadata log: {error}; if this persists, check the disk of the active controller"
                     );
                 }
                 return Ok(());

@@ -145,6 +145,10 @@ impl MetadataQuorum {
         if effects.has_work() {
             self.finish(effects);
         }
+        if matches!(read.found, Ok(LogFound::Records(Some(_))) | Err(ErrorCode::KafkaStorageError))
+        {
+            self.on_read_request(fetch.replica.id, fetch.offset, now.monotonic);
+        }
         read
     }
 

@@ -9,7 +9,7 @@
 //! - Publishing takes other components' locks and may then flush, so take those locks before `step_lock`.
 //! - `state` is released while the log is flushed and while `quorum-state` or a snapshot is written.
 //! - The mutation quota and the rate limits of `decisions` are locked under `state`.
-//! - No lock is taken while `in_flight`, `follow_error_at` or the status is locked.
+//! - No lock is taken while `in_flight`, `follow_error_at`, `scrub_schedule` or the status is locked.
 
 mod commands;
 mod contacts;
@@ -26,6 +26,7 @@ mod pre_vote;
 pub mod recovery;
 mod requests;
 mod retention;
+mod scrub;
 mod segments;
 mod session_clock;
 mod set_aside;
@@ -193,6 +194,7 @@ pub struct MetadataQuorum {
     /// The earliest time to log another retriable replication error, which recurs with every fetch.
     follow_error_at: Mutex<Monotonic>,
     in_flight: Mutex<requests::InFlight>,
+    scrub_schedule: Mutex<scrub::ScrubSchedule>,
 }
 
 /// The quorum's jobs, which may block on the disk.
@@ -201,6 +203,8 @@ pub(crate) enum QuorumJob {
     FlushMetadata,
     /// Writes a snapshot of the committed metadata image.
     SnapshotMetadata,
+    /// Verifies the metadata files, and replaces damaged ones with a snapshot.
+    ScrubMetadata,
     /// Publishes the committed metadata image, and completes the requests that wait for it.
     PublishMetadata,
     /// Feeds one input, such as a vote request, to the Raft state machine.

@@ -122,6 +122,7 @@ impl MetadataQuorum {
             synced_end,
             follow_error_at: Mutex::default(),
             in_flight: Mutex::default(),
+            scrub_schedule: Mutex::default(),
         };
         quorum.start(now)?;
         Ok((quorum, known_topics))

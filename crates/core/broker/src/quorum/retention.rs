@@ -14,6 +14,14 @@ use super::snapshot;
 /// The limit on retained snapshots: more than a week of hourly ones.
 const SNAPSHOTS_MAX: usize = 256;
 
+/// Which snapshots stay after a new one, together with the log from the oldest of them on.
+#[derive(Clone, Copy)]
+pub(super) enum Kept {
+    WithinLimits,
+    /// The earlier files are damaged.
+    OnlyNewest,
+}
+
 /// The size and age limits for snapshots, from `metadata.max.retention.bytes` and `.ms`.
 pub(super) struct Retention {
     bytes_max: u64,

@@ -15,7 +15,7 @@ pub struct QuorumCounters {
     pub commits: u64,
     /// The total time from the append of those batches to their commit, in microseconds.
     pub commit_us: u64,
-    /// The damaged files, and the losses of synced records, that the startup found.
+    /// The damaged files, and the losses of synced records, that the startup and the scrub have found.
     pub damage_findings: u64,
 }
 

@@ -224,7 +224,7 @@ metrics! {
         RAFT_LOG_END_OFFSET: Gauge "kafka_server_raftmetrics_log_end_offset" []
             "Log end offset of the metadata log.";
         METADATA_DAMAGE: Counter "ottla_metadata_damage_total" []
-            "Damaged files of the metadata log, and losses of its synced records, that the startup found.";
+            "Damaged files of the metadata log, and losses of its synced records, that the startup and the scrub have found.";
         RAFT_APPEND_RATE: Gauge "kafka_server_raftmetrics_append_records_rate" []
             "Metadata records appended as the leader, per second.";
         RAFT_FETCH_RATE: Gauge "kafka_server_raftmetrics_fetch_records_rate" []

@@ -14,6 +14,7 @@ impl fmt::Debug for Job {
         match &self.0 {
             Work::Quorum(job) => match job {
                 QuorumJob::FlushMetadata => f.write_str("flush metadata"),
+                QuorumJob::ScrubMetadata => f.write_str("scrub metadata"),
                 QuorumJob::SnapshotMetadata => f.write_str("snapshot metadata"),
                 QuorumJob::PublishMetadata => f.write_str("publish metadata"),
                 QuorumJob::StepRaft(step) => write!(f, "step the quorum: {step:?}"),

@@ -62,7 +62,9 @@ impl Job {
                 | QuorumJob::StepRaft(_)
                 | QuorumJob::ChangeVoters(..)
                 | QuorumJob::FollowMetadata(_) => JobQueue::Quorum,
-                QuorumJob::PublishMetadata | QuorumJob::SnapshotMetadata => JobQueue::Metadata,
+                QuorumJob::PublishMetadata
+                | QuorumJob::SnapshotMetadata
+                | QuorumJob::ScrubMetadata => JobQueue::Metadata,
                 // A plan can take seconds, so it must not share a queue with votes.
                 QuorumJob::PlanHealing(_) => JobQueue::Reports,
                 QuorumJob::Delete(_) => JobQueue::Background,
@@ -172,7 +174,9 @@ impl Job {
             Work::Coordinator(CoordinatorJob::Backlog(..)) => JobKind::Backlog,
             Work::Tiered(_) => JobKind::Tiered,
             Work::Quorum(QuorumJob::PublishMetadata) => JobKind::PublishMetadata,
-            Work::Quorum(QuorumJob::SnapshotMetadata) => JobKind::SnapshotMetadata,
+            Work::Quorum(QuorumJob::SnapshotMetadata | QuorumJob::ScrubMetadata) => {
+                JobKind::SnapshotMetadata
+            }
             Work::Quorum(QuorumJob::PlanHealing(_))
             | Work::Liveness(_)
             | Work::Log(LogJob::StartCleaners)

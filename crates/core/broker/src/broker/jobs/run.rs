@@ -33,6 +33,7 @@ impl Broker {
     fn run_quorum_job(&self, job: QuorumJob) {
         match job {
             QuorumJob::FlushMetadata => self.quorum.run_flush(),
+            QuorumJob::ScrubMetadata => self.quorum.run_scrub(),
             QuorumJob::SnapshotMetadata => self.quorum.run_snapshot(),
             QuorumJob::PublishMetadata => {
                 self.publish_committed();

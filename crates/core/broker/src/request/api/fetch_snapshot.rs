@@ -37,6 +37,10 @@ impl ApiHandler for FetchSnapshot {
         } else {
             Err(ErrorCode::UnknownTopicOrPartition)
         };
+        if known && partition.position == 0 {
+            let end = Offset(partition.snapshot_id.end_offset);
+            ctx.quorum.on_read_request(BrokerId(request.replica_id), end, ctx.now.monotonic);
+        }
         if chunk.is_ok() {
             let (id, directory_id) = (BrokerId(request.replica_id), partition.replica_directory_id);
             ctx.quorum.observe_snapshot_fetch(ReplicaKey { id, directory_id }, ctx.now);

@@ -321,7 +321,7 @@ fn a_truncation_of_uncommitted_records_does_not_look_like_damage() {
 }
 
 #[test]
-fn a_corrupt_snapshot_of_the_leader_stops_no_follower() {
+fn a_running_leader_replaces_the_corrupt_snapshot_that_a_follower_needs() {
     let mut cluster = Cluster::stopped(2, 1);
     cluster.overrides.push((1, SNAPSHOT_BYTES, "1"));
     cluster.start_node(1);
@@ -332,22 +332,48 @@ fn a_corrupt_snapshot_of_the_leader_stops_no_follower() {
     cluster.run_for(200);
     assert_eq!(cluster.node(2).world.gave_up(), None);
     assert_eq!(cluster.issues(2, "directory-offline"), [""; 0]);
-    cluster.create("after-a-new-snapshot", &[1]);
     cluster.until(|it| it.node(2).broker.image().topic("t").is_some(), "replicated");
+    assert_eq!(findings(cluster.node(1)), 1);
+}
+
+/// Flips a bit of the third batch in the file that a running node has open.
+fn flip_beneath(disk: &MemDisk, field: usize) {
+    let (_, path, position) = stored_batches(disk).swap_remove(2);
+    let wrong = [disk.get(&path).unwrap()[position + field] ^ 1];
+    let file = disk.open(Path::new(&path), ottla_storage::OpenMode::ReadWrite).unwrap();
+    file.write_at(&[std::io::IoSlice::new(&wrong)], (position + field) as u64).unwrap();
 }
 
 #[test]
-fn a_follower_does_not_copy_a_wrong_base_offset() {
-    let mut cluster = Cluster::stopped(2, 1);
-    cluster.overrides.push((1, SNAPSHOT_BYTES, NEVER));
-    cluster.start_node(1);
-    cluster.create("t", &[1]);
-    let (offset, path, position) = stored_batches(&cluster.disks[0]).swap_remove(2);
-    let file = cluster.disks[0].open(Path::new(&path), ottla_storage::OpenMode::ReadWrite).unwrap();
-    let wrong = (offset + 1).to_be_bytes();
-    file.write_at(&[std::io::IoSlice::new(&wrong)], position as u64).unwrap();
-    cluster.prepare(2);
-    cluster.run_for(200);
-    assert_eq!(cluster.node(2).world.gave_up(), None);
-    assert_eq!(cluster.node(2).broker.quorum.stats().log_end, Offset(offset));
+fn a_follower_copies_no_corrupt_batch_and_gets_a_snapshot_instead() {
+    for field in FIELDS {
+        let mut cluster = Cluster::stopped(2, 1);
+        cluster.overrides.push((1, SNAPSHOT_BYTES, NEVER));
+        cluster.start_node(1);
+        cluster.create("t", &[1]);
+        flip_beneath(&cluster.disks[0], field);
+        cluster.prepare(2);
+        cluster.until(|it| it.node(2).broker.image().topic("t").is_some(), "replicated");
+        assert_eq!(cluster.node(2).world.gave_up(), None, "{field}");
+        assert!(snapshot_end(&cluster.disks[1]) > 0, "{field}");
+        assert_eq!(findings(cluster.node(1)), 1, "{field}");
+    }
+}
+
+#[test]
+fn a_running_only_voter_heals_within_an_hour() {
+    let disk = formatted();
+    let settings = [(SNAPSHOT_BYTES, NEVER), ("metadata.log.max.snapshot.interval.ms", "0")];
+    let node = Node::start_with(&disk, &settings).unwrap();
+    node.connect().call(&node, 5, &creation("t"));
+    node.pass(3_600_000);
+    node.pass(3_600_000);
+    assert_eq!(findings(&node), 0);
+    flip_beneath(&disk, RECORD);
+    for _ in 0..2 {
+        node.pass(3_600_000);
+        assert_eq!(findings(&node), 1);
+    }
+    let restarted = Node::start(&disk.crash_drop_all()).unwrap();
+    assert!(restarted.broker.image().topic("t").is_some());
 }
