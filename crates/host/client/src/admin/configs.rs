@@ -249,6 +249,19 @@ impl Cluster {
         topics: &[String],
         keys: &[&str],
     ) -> Outcome<BTreeMap<String, BTreeMap<String, String>>> {
+        let values = |entries: Vec<ConfigEntry>| {
+            entries.into_iter().filter_map(|entry| Some((entry.name, entry.value?))).collect()
+        };
+        let topics = self.topic_config_entries(topics, keys).await?.into_iter();
+        Ok(topics.map(|(topic, entries)| (topic, values(entries))).collect())
+    }
+
+    /// Like [`Self::topic_config_values`], with the source of each value.
+    pub(super) async fn topic_config_entries(
+        &mut self,
+        topics: &[String],
+        keys: &[&str],
+    ) -> Outcome<BTreeMap<String, Vec<ConfigEntry>>> {
         let options = DescribeConfigsOptions { keys: Some(keys), ..Default::default() };
         let mut found = BTreeMap::new();
         for topics in topics.chunks(TOPICS_PER_REQUEST) {
@@ -259,10 +272,8 @@ impl Cluster {
                 }
                 let (name, message) = (&result.resource_name, result.error_message.as_deref());
                 check(format_args!("topic {name}"), result.error_code, message)?;
-                let values = result.configs.into_iter();
-                let values =
-                    values.filter_map(|c| Some((c.name.to_string(), c.value?.to_string())));
-                found.insert(name.to_string(), values.collect());
+                let entries = result.configs.into_iter().map(ConfigEntry::new);
+                found.insert(name.to_string(), entries.collect());
             }
         }
         Ok(found)

@@ -18,6 +18,7 @@ pub mod extents;
 pub mod group_listing;
 pub mod groups;
 pub mod health;
+pub mod hidden_topics;
 pub mod lag;
 pub mod lag_causes;
 pub mod log_dirs;

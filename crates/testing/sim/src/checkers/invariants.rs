@@ -158,7 +158,8 @@ impl InvariantChecker {
             is_electable: state
                 .is_some_and(|state| state.isr.contains(&id) || state.elr.contains(&id)),
             may_lose_records: was_empty || self.lossy.contains(&partition_id),
-            restarts_copy: has_no_retained_offset && partition.topic_settings().cleanup_policy.compact,
+            restarts_copy: has_no_retained_offset
+                && partition.topic_settings().cleanup_policy.compact,
             is_deleted: before <= log_start_max,
         };
         if !decrease.is_excused() {

@@ -534,6 +534,8 @@ fn groups_of_every_type_resume_at_the_same_record_with_their_metadata() {
     let done = attempt(&format!("topic backup {topic} --to {}", backup.display()));
     assert_done(&done, 0, &["up to 2 record(s) that it acknowledged out of order"]);
     assert!(done.out.contains("the offsets of 3 group(s)"), "{}", done.out);
+    let only_group = format!("topic restore --from {} --only-group {reader}", backup.display());
+    assert_done(&attempt(&only_group), 1, &["is the original topic"]);
     ok(&format!("topic delete {topic}"));
     ok(&format!("group delete {workers}"));
     ok(&format!("config unset group {workers} share.isolation.level"));

@@ -69,6 +69,7 @@ enum Command {
         #[arg(value_enum, value_name = "TYPE")]
         kind: TypeArg,
         /// Resource name
+        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
         name: String,
         /// Settings to apply
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = crate::shared::units::setting)]
@@ -88,6 +89,7 @@ enum Command {
         #[arg(value_enum, value_name = "TYPE")]
         kind: TypeArg,
         /// Resource name
+        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
         name: String,
         /// Setting names
         #[arg(required = true, value_name = "KEY")]

@@ -89,6 +89,7 @@ fn check_all(lines: &[Line], is_dry_run: bool) -> Outcome {
         has_changed_acls |= is_acl;
         match line.losses() {
             Ok(losses) => line.check(&losses, 0)?,
+            Err(failure @ Failure::Usage(_)) => return Err(failure),
             Err(failure @ (Failure::Unreachable(_) | Failure::Access(_))) if is_dry_run => {
                 return Err(failure);
             }

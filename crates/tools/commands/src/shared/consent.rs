@@ -84,6 +84,11 @@ async fn losses(cluster: &Cluster, changes: &[Change<'_>]) -> Vec<Loss> {
 }
 
 /// Names the cluster, so that the user of a destructive command sees a wrong selection.
+pub(crate) fn announce(cluster: &Cluster) {
+    warn(&format!("connected to {}", name(cluster)));
+}
+
+/// The cluster's id, and the address of one of its brokers.
 pub(crate) fn name(cluster: &Cluster) -> String {
     let address = cluster.nodes.values().next().map(ToString::to_string).unwrap_or_default();
     format!("cluster {} at {address}", cluster.id.as_deref().unwrap_or("without an id"))

@@ -9,7 +9,6 @@ pub(crate) mod consent;
 pub(crate) mod cordon;
 pub(crate) mod findings;
 pub(crate) mod health;
-pub(crate) mod hidden_topics;
 pub(crate) mod messages;
 pub(crate) mod node_config;
 pub(crate) mod optional;

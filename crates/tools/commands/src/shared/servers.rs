@@ -111,8 +111,11 @@ impl ClientArgs {
         }
         let file = self.client_config.as_ref().filter(|file| !file.value.is_empty());
         let name = self.profile_name(address, file)?;
+        let is_in_effect = |given: &&Given| {
+            given.is_flag || (name.is_none() && !file.is_some_and(Given::is_flag_with_servers))
+        };
         Ok(Selection {
-            address: address.filter(|given| given.is_flag || name.is_none()).map(Given::text),
+            address: address.filter(is_in_effect).map(Given::text),
             file: match &name {
                 Some(name) => Some(Profiles::of_user()?.find(name)?),
                 None => file.map(|file| PathBuf::from(&file.value)),
@@ -299,6 +302,14 @@ impl Selection {
 }
 
 impl Given {
+    /// Whether a flag names a file with its own bootstrap servers. A pipe cannot be read twice, so it does not count.
+    fn is_flag_with_servers(&self) -> bool {
+        let path = Path::new(&self.value);
+        self.is_flag
+            && path.is_file()
+            && Properties::read(path).is_ok_and(|settings| bootstrap_servers(&settings).is_some())
+    }
+
     fn text(&self) -> String {
         self.value.to_string_lossy().into_owned()
     }

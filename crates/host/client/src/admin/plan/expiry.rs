@@ -14,6 +14,28 @@ use crate::{Cluster, TopicPartition, now_millis};
 /// The expired offsets of each partition that has some.
 type Expired = BTreeMap<TopicPartition, Range<i64>>;
 
+/// The consumer groups whose committed offset lies in an expired range.
+struct Readers {
+    behind: Vec<String>,
+    /// Whether ACLs hide no other group.
+    is_complete: bool,
+}
+
+impl Readers {
+    fn describe(&self) -> String {
+        let mut text = String::new();
+        if !self.behind.is_empty() {
+            text = format!(", and these groups have not read them all: {}", list(&self.behind));
+        }
+        if !self.is_complete {
+            text.push_str(
+                "; it is unknown whether the groups that you may not describe have read them",
+            );
+        }
+        text
+    }
+}
+
 /// Says which records of `topics` are older than `retention_ms`; `None` if there are none.
 pub(super) async fn describe(
     cluster: &Cluster,
@@ -28,8 +50,7 @@ pub(super) async fn describe(
     }
     let count: i64 = expired.values().map(|range| range.end - range.start).sum();
     let readers = match look_up(groups_behind(&mut cluster.fork(), &expired)).await {
-        Some(groups) if groups.is_empty() => String::new(),
-        Some(groups) => format!(", and these groups have not read them all: {}", list(groups)),
+        Some(readers) => readers.describe(),
         None => ", and it is unknown which groups have read them".to_owned(),
     };
     Some(format!("up to {count} record(s) would expire at once{readers}"))
@@ -48,14 +69,16 @@ async fn expired(cluster: &mut Cluster, topics: &[String], retention_ms: i64) ->
     Ok(starts.into_iter().filter_map(range).collect())
 }
 
-/// The consumer groups, among those that the user may describe, whose committed offset lies in an expired range.
-async fn groups_behind(cluster: &mut Cluster, expired: &Expired) -> Outcome<Vec<String>> {
+async fn groups_behind(cluster: &mut Cluster, expired: &Expired) -> Outcome<Readers> {
     let mut behind = Vec::new();
+    let mut is_complete = !cluster.is_denied_on_cluster(Operation::Describe).await?;
     for group in cluster.list_groups().await? {
         let id = group.group_id.to_string();
-        if &*group.protocol_type == "share"
-            || cluster.is_denied_on_group(&id, Operation::Describe).await?
-        {
+        if &*group.protocol_type == "share" {
+            continue;
+        }
+        if cluster.is_denied_on_group(&id, Operation::Describe).await? {
+            is_complete = false;
             continue;
         }
         let offsets = cluster.list_consumer_group_offsets(&id).await?;
@@ -66,5 +89,5 @@ async fn groups_behind(cluster: &mut Cluster, expired: &Expired) -> Outcome<Vec<
             behind.push(id);
         }
     }
-    Ok(behind)
+    Ok(Readers { behind, is_complete })
 }

@@ -12,6 +12,7 @@ mod retention;
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use ottla_config::Settings;
 use ottla_metadata::SuspendedRetention;
 use ottla_metadata::names::DEAD_LETTERS_TOPIC;
@@ -21,6 +22,7 @@ use ottla_security::{Acl, Operation};
 pub use self::min_isr::stopped_writes;
 pub use self::offsets::ResetPlan;
 use super::configs::{AlterConfigOp, ConfigEntry, ConfigResource};
+use super::hidden_topics;
 use crate::Cluster;
 use crate::failure::Outcome;
 
@@ -32,8 +34,8 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 pub enum Change<'a> {
     /// Changes the settings of a resource.
     Configure(&'a ConfigResource, &'a [AlterConfigOp]),
-    /// Adds partitions to a topic.
-    AddPartitions(&'a str),
+    /// Adds partitions to a topic, whose settings the same command may change.
+    AddPartitions(&'a str, &'a [AlterConfigOp]),
     /// Deletes topics.
     DeleteTopics(&'a [String]),
     /// Creates ACLs.
@@ -85,8 +87,10 @@ impl Cluster {
     pub async fn losses(&self, change: Change<'_>) -> Vec<Loss> {
         match change {
             Change::Configure(resource, ops) => retention::losses(self, resource, ops).await,
-            Change::AddPartitions(topic) => {
-                let Some(message) = self.loss_by_growth(topic).await else { return Vec::new() };
+            Change::AddPartitions(topic, ops) => {
+                let Some(message) = self.loss_by_growth(topic, ops).await else {
+                    return Vec::new();
+                };
                 let found = look_up(self.fork().topic_without_waiting(topic)).await;
                 let replaced = found.map(|it| format!("partitions={}", it.partitions.len()));
                 vec![Loss { replaced, ..Loss::unnamed(message) }]
@@ -112,7 +116,7 @@ impl Cluster {
         }
     }
 
-    async fn loss_by_growth(&self, topic: &str) -> Option<String> {
+    async fn loss_by_growth(&self, topic: &str, ops: &[AlterConfigOp]) -> Option<String> {
         if let Some(state) = state_in(topic, &self.known_registry_topics().await) {
             return Some(format!("new partitions in {topic} can hide {state}"));
         }
@@ -122,6 +126,9 @@ impl Cluster {
         let harm = "new partitions move its keys, so later values and tombstones would miss the old records";
         match self.is_compacted(topic).await {
             Some(true) => Some(format!("topic {topic} is compacted, and {harm}")),
+            Some(false) if retention::may_begin_compaction(self, ops).await => {
+                Some(format!("topic {topic} would be compacted, and {harm}"))
+            }
             Some(false) => None,
             None => Some(format!(
                 "failed to read the cleanup.policy of topic {topic}; if it is compacted, {harm}"
@@ -131,8 +138,7 @@ impl Cluster {
 
     /// The values that topics inherit for these keys; none if the user may not read them, or no broker responds.
     pub async fn topic_defaults(&self, keys: &[&str]) -> Settings {
-        let ids = self.nodes.keys().copied().collect();
-        let broker = self.broker_settings(ids).await.unwrap_or_default();
+        let broker = self.readable_broker_settings().await.into_iter().next().unwrap_or_default();
         let default = |key: &&str| {
             Some(((*key).to_owned(), retention::inherited(&broker, key, retention::TOPIC_SOURCE)?))
         };
@@ -182,18 +188,29 @@ impl Cluster {
         look_up(cluster.describe_config(&ConfigResource::topic(topic), false)).await
     }
 
-    /// Returns the settings of the first of these brokers that responds.
-    async fn broker_settings(&self, brokers: Vec<i32>) -> Option<Vec<ConfigEntry>> {
-        if look_up(self.fork().is_denied_on_cluster(Operation::DescribeConfigs)).await? {
-            return None;
+    /// The settings of all brokers that respond. Checks the permission first, like [`Self::topic_settings`].
+    async fn readable_broker_settings(&self) -> Vec<Vec<ConfigEntry>> {
+        let is_denied = look_up(self.fork().is_denied_on_cluster(Operation::DescribeConfigs)).await;
+        if is_denied != Some(false) {
+            return Vec::new();
         }
-        for id in brokers {
-            let (mut cluster, broker) = (self.fork(), ConfigResource::broker(id));
-            if let Some(settings) = look_up(cluster.describe_config(&broker, false)).await {
-                return Some(settings);
-            }
-        }
-        None
+        self.broker_settings(self.nodes.keys().copied()).await
+    }
+
+    /// Returns the settings of each of these brokers that responds.
+    async fn broker_settings(&self, ids: impl IntoIterator<Item = i32>) -> Vec<Vec<ConfigEntry>> {
+        let settings = ids.into_iter().map(|id| async move {
+            look_up(self.fork().describe_config(&ConfigResource::broker(id), false)).await
+        });
+        join_all(Vec::from_iter(settings)).await.into_iter().flatten().collect()
+    }
+
+    /// Whether ACLs may hide other topics than the `visible` ones from the user.
+    async fn may_hide_topics(&self, visible: &[String]) -> bool {
+        let mut cluster = self.fork();
+        let lacks_describe = look_up(cluster.is_denied_on_cluster(Operation::Describe)).await;
+        lacks_describe != Some(false)
+            || look_up(hidden_topics::find(visible, &mut cluster)).await != Some(None)
     }
 }
 

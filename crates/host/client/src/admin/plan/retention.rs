@@ -1,5 +1,7 @@
 //! Finds the changes of settings that let the brokers delete records that they keep now.
 
+use std::cmp::Reverse;
+
 use ottla_config::Kind;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_security::Operation;
@@ -17,8 +19,10 @@ const TIME: &str = "retention.ms";
 const SIZE: &str = "retention.bytes";
 const POLICY: &str = "cleanup.policy";
 const TIERING: &str = "remote.storage.enable";
-/// The topic settings that decide which records stay. A broker's default has the prefix `log.`.
-const KEYS: [&str; 3] = [TIME, SIZE, POLICY];
+const COMPACTION_LAG: &str = "min.compaction.lag.ms";
+const TOMBSTONE_TIME: &str = "delete.retention.ms";
+/// The topic settings that decide which records stay.
+const KEYS: [&str; 5] = [TIME, SIZE, POLICY, COMPACTION_LAG, TOMBSTONE_TIME];
 
 /// The change of one of the [`KEYS`]. A value is `None` if it is unknown.
 struct Step {
@@ -48,7 +52,7 @@ pub(super) async fn losses(
 }
 
 async fn of_topic(cluster: &Cluster, topic: &str, ops: &[AlterConfigOp]) -> Vec<Loss> {
-    let mut steps = steps("", ops);
+    let mut steps = steps(ConfigType::Topic, ops);
     let mut end_of_tiering = ops.iter().find_map(end_of_tiering);
     if steps.is_empty() && end_of_tiering.is_none() {
         return Vec::new();
@@ -90,21 +94,39 @@ fn end_of_tiering(op: &AlterConfigOp) -> Option<Loss> {
 async fn read_topic_values(cluster: &Cluster, settings: &[ConfigEntry], steps: &mut Vec<Step>) {
     let is_set = |key| settings.iter().any(|it| it.name == key && it.is_set(ConfigType::Topic));
     steps.retain(|step| step.is_explicit || is_set(step.key));
-    let keeps_policy = steps.iter().all(|step| step.key != POLICY);
-    if keeps_policy && value_of(settings, POLICY).is_some_and(|it| !it.contains("delete")) {
-        steps.clear();
-    }
-    let mut broker = Vec::new();
-    if steps.iter().any(|step| !step.is_explicit) {
-        let ids = cluster.nodes.keys().copied().collect();
-        broker = cluster.broker_settings(ids).await.unwrap_or_default();
+    let new_policy = steps.iter().find(|step| step.key == POLICY).map(|step| step.new.clone());
+    let policy = new_policy.unwrap_or_else(|| value_of(settings, POLICY).map(str::to_owned));
+    steps.retain(|step| step.applies_under(policy.as_deref()));
+    let mut brokers = Vec::new();
+    if steps.iter().any(|step| !step.is_explicit || !is_set(step.key)) {
+        brokers = cluster.readable_broker_settings().await;
     }
     for step in steps {
         step.old = value_of(settings, step.key).map(str::to_owned);
+        let defaults = brokers.iter().map(|broker| inherited(broker, step.key, TOPIC_SOURCE));
         if !step.is_explicit {
-            step.new = inherited(&broker, step.key, TOPIC_SOURCE);
+            step.new = defaults
+                .max_by_key(|new| harm(step.key, step.old.as_ref(), new.as_ref()))
+                .flatten();
+        } else if !is_set(step.key) {
+            let known = defaults.flatten().chain(step.old.clone());
+            step.old = known.max_by_key(|old| harm(step.key, Some(old), step.new.as_ref()));
         }
     }
+}
+
+/// Whether `ops` may add `compact` to a topic's cleanup policy.
+pub(super) async fn may_begin_compaction(cluster: &Cluster, ops: &[AlterConfigOp]) -> bool {
+    let steps = steps(ConfigType::Topic, ops);
+    let Some(step) = steps.iter().find(|step| step.key == POLICY) else { return false };
+    if let Some(policy) = &step.new {
+        return policy.contains("compact");
+    }
+    let brokers = cluster.readable_broker_settings().await;
+    let may_compact = |broker: &Vec<ConfigEntry>| {
+        inherited(broker, POLICY, TOPIC_SOURCE).is_none_or(|policy| policy.contains("compact"))
+    };
+    brokers.is_empty() || brokers.iter().any(may_compact)
 }
 
 async fn of_brokers(
@@ -112,19 +134,24 @@ async fn of_brokers(
     resource: &ConfigResource,
     ops: &[AlterConfigOp],
 ) -> Vec<Loss> {
-    let mut steps = steps("log.", ops);
+    let mut steps = steps(ConfigType::Broker, ops);
     if steps.is_empty() {
         return Vec::new();
     }
-    let (source, brokers) = match resource.name.parse() {
+    let (source, ids) = match resource.name.parse() {
         Ok(id) => (BROKER_SOURCE, vec![id]),
         Err(_) => (CLUSTER_SOURCE, cluster.nodes.keys().copied().collect()),
     };
-    let settings = cluster.broker_settings(brokers).await.unwrap_or_default();
+    // The permission to change these settings implies the one to read them.
+    let brokers = cluster.broker_settings(ids).await;
     for step in &mut steps {
-        step.old = inherited(&settings, step.key, source - 1);
-        if !step.is_explicit {
-            step.new = inherited(&settings, step.key, source);
+        let changes = brokers.iter().map(|broker| {
+            let new = step.new.clone().or_else(|| inherited(broker, step.key, source));
+            (inherited(broker, step.key, source - 1), new)
+        });
+        let worst = changes.max_by_key(|(old, new)| harm(step.key, old.as_ref(), new.as_ref()));
+        if let Some((old, new)) = worst {
+            (step.old, step.new) = (old, new);
         }
     }
     steps.retain(Step::may_keep_less);
@@ -132,25 +159,37 @@ async fn of_brokers(
         return Vec::new();
     }
     let all = look_up(cluster.fork().all_topics()).await;
+    let is_complete = match &all {
+        Some(all) => !cluster.may_hide_topics(&topic_names(all)).await,
+        None => false,
+    };
     let mut losses = Vec::new();
     for step in steps {
         let affected = step.inheriting(cluster, all.clone().unwrap_or_default()).await;
-        // ACLs may hide topics, so an inherited value needs consent even if the visible ones are empty.
-        if !step.is_explicit || all.is_none() || cluster.may_any_have_records(&affected).await {
-            losses.push(step.loss(cluster, &topic_names(&affected)).await);
+        if step.is_explicit && is_complete && !cluster.may_any_have_records(&affected).await {
+            continue;
         }
+        let mut loss = step.loss(cluster, &topic_names(&affected)).await;
+        if !is_complete {
+            loss.message.push_str("; the loss in the topics that you may not describe is unknown");
+            if loss.kind == LossKind::Later {
+                loss.kind = LossKind::Due;
+            }
+        }
+        losses.push(loss);
     }
     losses
 }
 
-/// The operations on the [`KEYS`] with this prefix, without the current values.
-fn steps(prefix: &str, ops: &[AlterConfigOp]) -> Vec<Step> {
+/// The operations on the [`KEYS`] of a topic, or on their defaults in a broker, without the current values.
+fn steps(kind: ConfigType, ops: &[AlterConfigOp]) -> Vec<Step> {
     let step = |op: &AlterConfigOp| {
         let (name, new) = match op {
             AlterConfigOp::Set(name, value) => (name, Some(value.clone())),
             AlterConfigOp::Delete(name) => (name, None),
         };
-        let key = KEYS.into_iter().find(|key| name.strip_prefix(prefix) == Some(*key))?;
+        let name_of = |key| if kind == ConfigType::Broker { default_key(key) } else { Some(key) };
+        let key = KEYS.into_iter().find(|key| name_of(*key) == Some(name))?;
         Some(Step { key, name: name.clone(), old: None, is_explicit: new.is_some(), new })
     };
     ops.iter().filter_map(step).collect()
@@ -158,14 +197,20 @@ fn steps(prefix: &str, ops: &[AlterConfigOp]) -> Vec<Step> {
 
 impl Step {
     fn may_keep_less(&self) -> bool {
-        let (Some(old), Some(new)) = (&self.old, &self.new) else { return true };
-        if self.key == POLICY {
-            return ["compact", "delete"].iter().any(|it| new.contains(it) && !old.contains(it));
-        }
-        limit(new) < limit(old)
+        harm(self.key, self.old.as_ref(), self.new.as_ref()) != Harm::None
     }
 
-    /// Returns those of `topics` to which this change of a broker's default may apply. An equal override looks inherited.
+    /// Whether this setting has an effect under a cleanup policy, which may be unknown.
+    fn applies_under(&self, policy: Option<&str>) -> bool {
+        let needed = match self.key {
+            TIME | SIZE => "delete",
+            COMPACTION_LAG | TOMBSTONE_TIME => "compact",
+            _ => return true,
+        };
+        policy.is_none_or(|policy| policy.contains(needed))
+    }
+
+    /// Returns those of `topics` to which this change of a broker's default may apply.
     async fn inheriting(
         &self,
         cluster: &Cluster,
@@ -175,19 +220,18 @@ impl Step {
         let names = topic_names(&topics);
         let mut reader = cluster.fork();
         let denied = look_up(reader.denied_topics(&names, Operation::DescribeConfigs)).await;
-        if self.old.is_none() || denied.is_none_or(|denied| !denied.is_empty()) {
+        if denied.is_none_or(|denied| !denied.is_empty()) {
             return topics;
         }
-        let Some(values) = look_up(reader.topic_config_values(&names, &KEYS)).await else {
+        let Some(entries) = look_up(reader.topic_config_entries(&names, &KEYS)).await else {
             return topics;
         };
         topics.retain(|topic| {
-            let Some(own) = topic.name.as_deref().and_then(|name| values.get(name)) else {
+            let Some(own) = topic.name.as_deref().and_then(|name| entries.get(name)) else {
                 return false;
             };
-            let applies =
-                self.key == POLICY || own.get(POLICY).is_none_or(|it| it.contains("delete"));
-            applies && own.get(self.key) == self.old.as_ref()
+            let is_set = own.iter().any(|it| it.name == self.key && it.is_set(ConfigType::Topic));
+            !is_set && self.applies_under(value_of(own, POLICY))
         });
         topics
     }
@@ -198,8 +242,8 @@ impl Step {
         let kind = |named| if is_explicit { named } else { LossKind::Unnamed };
         let (Some(old), Some(new)) = (old, new) else {
             let message = format!(
-                "the new {name} may delete existing records; finding that out needs a running broker, and \
-                 DescribeConfigs on the topic and the cluster"
+                "the new {name} may delete existing records; finding that out needs a running broker, \
+                 DescribeConfigs on the topic, and Describe and DescribeConfigs on the cluster"
             );
             return Loss { message, kind: kind(LossKind::Due), replaced: None };
         };
@@ -230,7 +274,7 @@ pub(super) fn inherited(broker: &[ConfigEntry], key: &str, source: i8) -> Option
         let count: i64 = find(name)?.trim().parse().ok()?;
         Some(count.saturating_mul(unit_ms).max(-1).to_string())
     };
-    let own = find(Kind::Topic.find(key)?.synonyms.first()?);
+    let own = find(default_key(key)?);
     if key != TIME {
         return own;
     }
@@ -238,9 +282,38 @@ pub(super) fn inherited(broker: &[ConfigEntry], key: &str, source: i8) -> Option
         .or_else(|| in_millis("log.retention.hours", 3_600_000))
 }
 
+/// The key of a topic setting's default in a broker.
+fn default_key(key: &str) -> Option<&'static str> {
+    Kind::Topic.find(key)?.synonyms.first().copied()
+}
+
+/// What a change of one value does to existing records. Brokers may have different values, and the greatest harm counts.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Harm {
+    None,
+    Unknown,
+    NewPolicy,
+    LowerLimit { new: Reverse<u64>, old: u64 },
+}
+
+fn harm(key: &str, old: Option<&String>, new: Option<&String>) -> Harm {
+    let (Some(old), Some(new)) = (old, new) else { return Harm::Unknown };
+    if key == POLICY {
+        let is_added = |policy: &&str| new.contains(policy) && !old.contains(policy);
+        return if ["compact", "delete"].iter().any(is_added) {
+            Harm::NewPolicy
+        } else {
+            Harm::None
+        };
+    }
+    let (old, new) = (limit(old), limit(new));
+    if new < old { Harm::LowerLimit { new: Reverse(new), old } } else { Harm::None }
+}
+
 /// A negative limit is unlimited.
 fn limit(text: &str) -> u64 {
-    text.trim().parse().unwrap_or(u64::MAX)
+    let limit = text.trim().parse::<i64>().ok().and_then(|limit| u64::try_from(limit).ok());
+    limit.unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -128,7 +128,7 @@ pub(super) async fn grow(ctx: Context<'_>, name: &str) -> Handled<Changed> {
         check_positive("count", Some(count))?;
         let mut kafka = ctx.kafka().await?;
         kafka.validate_partitions(name, count).await.map_err(rejection)?;
-        ctx.check_consent(&kafka.losses(plan::Change::AddPartitions(name)).await, allow_loss)?;
+        ctx.check_consent(&kafka.losses(plan::Change::AddPartitions(name, &[])).await, allow_loss)?;
         kafka.create_partitions(name, count, None).await.map_err(rejection)?;
         let wanted = usize::try_from(count).unwrap_or(0);
         ctx.await_metadata(|image| image.topic(name).is_none_or(|t| t.partition_count() >= wanted))

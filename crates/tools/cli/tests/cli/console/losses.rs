@@ -4,6 +4,8 @@ use serde_json::{Value, json};
 
 use super::Node;
 use super::administration::{Session, acl, log_in, secured, with};
+use crate::support::nodes::Nodes;
+use crate::support::{Done, until};
 
 /// Topics and their settings. All but `empty` get a record.
 const TOPICS: [(&str, &str); 8] = [
@@ -214,12 +216,7 @@ fn an_explicit_retention_needs_no_consent_but_says_what_it_deletes() {
 fn provisioning_needs_a_consent_that_lapses() {
     let node = Node::start("provisioned", &[]);
     with_old_records(&node);
-    let provision = |lines: &[&str]| {
-        let lines =
-            Vec::from_iter(lines.iter().map(|it| json!(Vec::from_iter(it.split(' '))).to_string()));
-        let words = ["container", "provision"].into_iter().chain(lines.iter().map(String::as_str));
-        node.run(&Vec::from_iter(words), "")
-    };
+    let provision = |lines: &[&str]| provision(&node, lines);
     let (create, lower) =
         ("topic create new --if-not-exists", "topic alter old -c retention.ms=50d");
     let stopped = provision(&[create, "topic alter new -c retention.ms=1d", lower]);
@@ -311,4 +308,75 @@ fn a_dry_run_changes_no_setting_quota_user_or_acl() {
         run(&format!("{line} --dry-run"));
     }
     assert_eq!(state(), before);
+}
+
+/// Provisions lines whose words are separated by spaces.
+fn provision(node: &Node, lines: &[&str]) -> Done {
+    let json = |line: &&str| json!(Vec::from_iter(line.split(' '))).to_string();
+    let lines = Vec::from_iter(lines.iter().map(json));
+    let words = ["container", "provision"].into_iter().chain(lines.iter().map(String::as_str));
+    node.run(&Vec::from_iter(words), "")
+}
+
+#[test]
+fn provisioning_runs_no_line_if_a_later_one_is_invalid_or_has_an_unusual_loss() {
+    let node = start("unusual-losses");
+    node.ok(&["config", "set", "topic", "table", "min.compaction.lag.ms=365d"]);
+    for (line, code, want) in [
+        ("topic alter archive -c retention.ms=7", 2, "7ms"),
+        ("topic create other -c retention.ms=6m", 2, "6min"),
+        ("config set topic archive retention.ms=-0", 1, "--replaces retention.ms=-1"),
+        ("config set topic table min.compaction.lag.ms=0", 1, "--replaces min.compaction.lag.ms="),
+        (
+            "topic alter plain -p 3 -c cleanup.policy=compact --replaces cleanup.policy=delete",
+            1,
+            "would be compacted",
+        ),
+        ("config set broker  log.retention.ms=1h", 2, "a value is required"),
+    ] {
+        let done = provision(&node, &["topic create first", line]);
+        assert!(done.code == code && done.err.contains(want), "{line}: {}", done.err);
+    }
+    assert!(!node.ok(&["topic", "list"]).contains("first"));
+}
+
+#[test]
+fn the_loss_in_topics_that_acls_hide_is_unknown() {
+    let node = secured("hidden-losses", &[]);
+    let root = log_in(&node, "root");
+    root.ok("POST acls", &acl("User:alice", "ALTER_CONFIGS", "CLUSTER", "kafka-cluster"));
+    let (request, body) =
+        ("POST brokers/default/config?review=true", json!({"set": {"log.retention.ms": "1d"}}));
+    let unknown = "the topics that you may not describe";
+    log_in(&node, "alice").fails(request, &body, 428, unknown);
+    root.ok("POST acls", &acl("User:alice", "DESCRIBE", "CLUSTER", "kafka-cluster"));
+    log_in(&node, "alice").fails(request, &body, 428, unknown);
+    root.ok(request, &body);
+}
+
+#[test]
+fn one_brokers_override_hides_no_loss_on_another() {
+    let nodes = Nodes::start("overrides", &[("broker,controller", ""), ("broker", "")], "");
+    nodes.ok("config set broker default log.retention.ms=30d");
+    for line in ["topic create own -p 2 -r 1 -c retention.ms=90d", "topic create other -p 2 -r 1"] {
+        nodes.ok(line);
+    }
+    nodes.ok("topic produce own a");
+    nodes.ok("topic produce other a");
+    let provision = |line: &str| {
+        let words = json!(Vec::from_iter(line.split(' ')));
+        nodes.exits(1, &format!("container provision --dry-run {words}"))
+    };
+    for id in [1, 2] {
+        nodes.ok(&format!("config set broker {id} log.retention.ms=400d"));
+        let get = format!("config get broker {id} log.retention.ms");
+        until("the override", || nodes.ok(&get).contains("34560000000"));
+        nodes.exits(1, "config unset topic own retention.ms --dry-run");
+        let lower = provision("config set broker default log.retention.ms=7d");
+        assert!(lower.contains("--replaces log.retention.ms=2592000000"), "{id}: {lower}");
+        let set = provision("config set topic other retention.ms=90d");
+        assert!(set.contains("--replaces retention.ms=34560000000"), "{id}: {set}");
+        nodes.ok(&format!("config unset broker {id} log.retention.ms --allow-loss"));
+        until("the default", || !nodes.ok(&get).contains("34560000000"));
+    }
 }

@@ -48,7 +48,12 @@ fn a_profile_never_gets_the_registry_of_another_cluster() {
         let done = run(&home, &foreign, &line, "");
         assert_eq!(done.code, 0, "{line}: {}", done.err);
     }
+    let file = home.join("own.properties");
+    std::fs::write(&file, format!("bootstrap.servers={address}\nschema.registry.url={own}\n"))
+        .unwrap();
+    let with_file = format!("-C {} schema get orders-value", file.display());
     for (variable, line, code, want) in [
+        (&foreign, with_file.as_str(), 0, "cents"),
         (&foreign, "--profile full schema get orders-value", 0, "cents"),
         (&foreign, "schema get orders-value --profile full", 0, "cents"),
         (&foreign, "--profile full topic consume orders --decode", 0, "cents"),

@@ -16,7 +16,7 @@ use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::Out;
 use crate::runtime::block_on;
 use crate::shared::common::{Common, with_cluster};
-use crate::shared::consent::{Consent, LapsingConsent};
+use crate::shared::consent::{self, Consent, LapsingConsent};
 
 const EXAMPLES: &str = "\
 An ACL has the form USER OPERATION TYPE NAME. The resource types are topic, group, txn
@@ -274,6 +274,7 @@ async fn remove(rule: &RemoveArgs, acls: &[Acl], cluster: &mut Cluster, out: &mu
             gone.extend(cluster.describe_acls(filter).await?);
         }
     } else {
+        consent::announce(cluster);
         gone = cluster.delete_acls(&filters).await?;
     }
     if gone.is_empty() {
@@ -304,6 +305,7 @@ async fn remove_all(
     }
     rule.consents.check(cluster, Change::RemoveAcls(&found)).await?;
     if execute {
+        consent::announce(cluster);
         cluster.delete_acls(&[filter]).await?;
     } else {
         cluster.require_on_cluster(ottla_security::Operation::Alter).await?;

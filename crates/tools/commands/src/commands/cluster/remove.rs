@@ -5,13 +5,14 @@ use ottla_protocol::messages::DescribeClusterRequest;
 use ottla_security::Operation;
 
 use super::voters::{Member, Quorum};
+use crate::client::admin::hidden_topics;
 use crate::client::advice::{OTTLA, kafka_tool};
 use crate::client::{Cluster, topic_names};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
+use crate::shared::cordon;
 use crate::shared::messages::warn;
 use crate::shared::requests::retry;
-use crate::shared::{cordon, hidden_topics};
 
 pub(super) const EXAMPLES: &str = "\
 Drain and stop the node first. If the command fails, run it again to resume.

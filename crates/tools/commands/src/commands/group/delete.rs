@@ -13,6 +13,7 @@ use crate::client::advice::{OTTLA, kafka_tool};
 use crate::client::text::shell_word;
 use crate::failure::{Failure, Outcome, check, failed};
 use crate::io::output::Out;
+use crate::shared::consent;
 use crate::shared::messages::{list, warn};
 use crate::shared::problems::{all_checked, first_failure};
 
@@ -35,6 +36,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     if args.dry_run || groups.len() > 1 || !args.topics.is_empty() {
         check_all(&groups, &args.topics, cluster).await?;
     }
+    consent::announce(cluster);
     let state = if args.dry_run { "kept" } else { "deleted" };
     let mut rows = Vec::new();
     let mut failures = Vec::new();

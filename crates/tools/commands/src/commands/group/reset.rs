@@ -8,6 +8,7 @@ use crate::client::admin::reset::TopicScope;
 use crate::failure::{Failure, Outcome};
 use crate::io::offsets_file::{file_of, offsets_of};
 use crate::io::output::Out;
+use crate::shared::consent;
 
 pub(crate) const EXAMPLES: &str = "\
 Positions:
@@ -73,6 +74,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         )));
     }
     if args.execute {
+        consent::announce(cluster);
         plan.apply(cluster).await?;
     }
     let rows = plan.resets.iter().map(|one| {

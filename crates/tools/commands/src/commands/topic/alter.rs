@@ -97,7 +97,7 @@ impl Wanted {
     fn plan(&self, current: usize) -> Vec<Change<'_>> {
         let mut plan = vec![Change::Configure(&self.resource, &self.changes)];
         if self.partitions.and_then(|count| usize::try_from(count).ok()) > Some(current) {
-            plan.push(Change::AddPartitions(&self.resource.name));
+            plan.push(Change::AddPartitions(&self.resource.name, &self.changes));
         }
         plan
     }

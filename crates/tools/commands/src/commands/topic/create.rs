@@ -31,7 +31,7 @@ pub(crate) struct Args {
     replicas: Option<i16>,
     /// Topic setting; may be repeated
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
-    configs: Vec<(String, String)>,
+    pub(super) configs: Vec<(String, String)>,
     /// Succeed if the topic already exists; warn if it differs from the given options
     #[arg(long)]
     if_not_exists: bool,

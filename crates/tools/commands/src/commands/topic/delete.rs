@@ -76,7 +76,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         super::tiering::protect_metadata(cluster, topic, "delete").await?;
     }
     args.consent.check(cluster, &[Change::DeleteTopics(&topics)]).await?;
-    warn(&format!("connected to {}", consent::name(cluster)));
+    consent::announce(cluster);
     if args.dry_run || (args.matching.is_some() && !args.execute) {
         return preview(args, &topics, cluster, out).await;
     }

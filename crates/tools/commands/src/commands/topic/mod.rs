@@ -98,6 +98,7 @@ impl TopicArgs {
         block_on(async {
             let mut cluster = Cluster::connect(target).await?;
             match &self.command {
+                Command::Create(create) => split_configs(&create.configs).map(|_| Vec::new()),
                 Command::Alter(alter) => alter.unattended_losses(&mut cluster).await,
                 Command::Delete(delete) => delete.unattended_losses(&mut cluster).await,
                 Command::TrimPrefix(_) => {

@@ -85,7 +85,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         let start = starts.get(&partition).copied().unwrap_or(0);
         targets.insert(partition, offset.max(start));
     }
-    warn(&format!("connected to {}", consent::name(cluster)));
+    consent::announce(cluster);
     let results = if args.execute {
         cluster.delete_records(&targets).await?
     } else {

@@ -11,11 +11,11 @@ use ottla_protocol::messages::{DescribeClusterRequest, DescribeLogDirsResponse};
 
 use super::Job;
 use crate::client::admin::cluster::EndpointType;
+use crate::client::admin::hidden_topics;
 use crate::client::admin::log_dirs::logs_in;
 use crate::client::admin::reassignments::PartitionReassignment;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Outcome, check};
-use crate::shared::hidden_topics;
 use crate::shared::requests::{is_topic_denied, probe, retry};
 
 const MIN_ISR: &str = "min.insync.replicas";

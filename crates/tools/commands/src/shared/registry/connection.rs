@@ -85,17 +85,17 @@ impl RegistryArgs {
         Ok(client)
     }
 
-    /// The value of `--registry` or `OTTLA_REGISTRY`. The variable does not override the registry of `--profile`.
+    /// The value of `--registry` or `OTTLA_REGISTRY`. The variable does not override the registry of `--profile` or `-C`.
     fn named(&self, settings: &Properties) -> Option<&str> {
-        if self.sources.is_variable_beside_profile && settings.first(&[URL]).is_some() {
+        if self.sources.is_variable_beside_flag && settings.first(&[URL]).is_some() {
             return None;
         }
         self.registry.as_deref()
     }
 
-    /// Whether nothing ties the registry to the selected cluster. The variable may be meant for another profile.
+    /// Whether nothing ties the registry to the selected cluster. The variable may be meant for another one.
     fn is_guessed(&self, settings: &Properties) -> bool {
-        let is_named = self.registry.is_some() && !self.sources.is_variable_beside_profile;
+        let is_named = self.registry.is_some() && !self.sources.is_variable_beside_flag;
         !is_named && settings.first(&[URL]).is_none()
     }
 

@@ -44,6 +44,9 @@ pub(crate) struct Manifest {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Topic {
     pub(crate) topic: String,
+    /// The topic id; `None` in a backup of an older release.
+    #[serde(default)]
+    pub(crate) id: Option<String>,
     pub(crate) partitions: i32,
     pub(crate) replicas: Option<i16>,
     /// The topic's own settings; the value of a sensitive one is `None`.

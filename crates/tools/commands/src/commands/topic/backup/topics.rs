@@ -144,6 +144,8 @@ async fn describe_topic(
     let replicas = metadata.partitions.iter().map(|part| part.replica_nodes.len()).max();
     let topic = Topic {
         topic: name.to_owned(),
+        id: (metadata.topic_id != ottla_protocol::Uuid::ZERO)
+            .then(|| metadata.topic_id.to_string()),
         partitions: i32::try_from(metadata.partitions.len()).unwrap_or(i32::MAX),
         replicas: replicas.and_then(|count| i16::try_from(count).ok()),
         settings: set.map(|entry| (entry.name, entry.value)).collect(),

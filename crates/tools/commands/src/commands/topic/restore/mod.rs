@@ -280,6 +280,13 @@ impl<'a> Restore<'a> {
                 if !existing.contains(name) {
                     return Err(crate::client::topic_not_found(name));
                 }
+                let id = cluster.topic_without_waiting(name).await?.topic_id;
+                if topic.source.id == Some(id.to_string()) {
+                    return Err(Failure::Failed(format!(
+                        "nothing was restored: {name} is the original topic, and --only-group renumbers \
+                         the offsets for a restored one; select the cluster with the restored topic"
+                    )));
+                }
                 // Records that were produced since the restore do not affect the offsets.
                 drop(topic.check_counts(cluster, self.backup).await?);
             }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use ottla_protocol::ErrorCode;
 use ottla_security::{Filter, PatternType, ResourceType};
 
-use crate::client::Cluster;
-use crate::client::admin::acls::ANY_FILTER;
+use super::acls::ANY_FILTER;
+use crate::Cluster;
 use crate::failure::Outcome;
 
 /// Ends a topic name that only a wildcard or a prefix matches.
@@ -16,7 +16,7 @@ const PROBE: &str = ".-acl-probe";
 ///
 /// The same ACLs apply to any topic as to one of these: a name in an ACL, a name with an ACL's prefix, or an unrelated
 /// name. So the broker's own decisions on those cover all topics.
-pub(crate) async fn find(visible: &[String], cluster: &mut Cluster) -> Outcome<Option<String>> {
+pub async fn find(visible: &[String], cluster: &mut Cluster) -> Outcome<Option<String>> {
     let filter = Filter { resource_type: ResourceType::Topic.code(), ..ANY_FILTER };
     let acls = match cluster.describe_acls(&filter).await {
         Err(failure) if failure.code() == Some(ErrorCode::SecurityDisabled) => return Ok(None),
