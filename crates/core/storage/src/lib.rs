@@ -28,6 +28,7 @@ mod location;
 mod log;
 mod marker;
 mod open_files;
+mod padding;
 mod patch;
 mod producers;
 mod read;

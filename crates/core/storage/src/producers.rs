@@ -516,6 +516,16 @@ impl Producers {
         })
     }
 
+    /// Applies a [padding](crate::padding), which may stand for any producer's marker or last batch.
+    pub(crate) fn on_padding(&mut self) {
+        self.on_gap();
+        for (_, producer_id) in std::mem::take(&mut self.open) {
+            if let Some(tracked) = self.states.get_mut(&producer_id) {
+                tracked.state.txn_first_offset = None;
+            }
+        }
+    }
+
     /// Returns the first offset of the earliest transaction that is open, or whose marker is not
     /// yet below `high_watermark`.
     pub(crate) fn first_unstable(&self, high_watermark: Offset) -> Option<Offset> {

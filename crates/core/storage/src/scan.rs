@@ -11,7 +11,8 @@ use ottla_protocol::records::{
 
 use crate::disk::DiskFile;
 use crate::marker::parse_marker;
-use crate::producers::{CompletedTxn, LastWrite, Producers};
+use crate::producers::{CompletedTxn, LastWrite, Producers, TxnEnd};
+use crate::txn_index::AbortedTxn;
 use crate::unreadable::UnreadablePage;
 
 /// The read size for finding a batch near an index entry.
@@ -261,6 +262,9 @@ impl<'f> Scanner<'f> {
         entry: &Entry,
         producers: &mut Producers,
     ) -> io::Result<Option<CompletedTxn>> {
+        if entry.is_padding() {
+            producers.on_padding();
+        }
         let Some(header) = entry.header.filter(|header| header.has_producer_id()) else {
             return Ok(None);
         };
@@ -272,6 +276,21 @@ impl<'f> Scanner<'f> {
         let marker = parse_marker(&header, payload);
         Ok(marker
             .and_then(|marker| producers.on_marker(&marker, header.base_offset, LastWrite::Loaded)))
+    }
+
+    /// Like [`Self::replay`], but tracks only transactions. Returns the transaction index entry of an abort marker.
+    pub(crate) fn replay_abort(
+        &mut self,
+        position: u32,
+        entry: &Entry,
+        producers: &mut Producers,
+    ) -> io::Result<Option<AbortedTxn>> {
+        if !entry.is_padding() && !entry.header.is_some_and(|header| header.is_transactional()) {
+            return Ok(None);
+        }
+        let Some(txn) = self.replay(position, entry, producers)? else { return Ok(None) };
+        producers.on_high_watermark(entry.next_offset());
+        Ok((txn.end == TxnEnd::Abort).then(|| producers.index_entry(&txn)))
     }
 
     /// Verifies the checksum of the entry at `position`. The inner error describes a corrupt entry.

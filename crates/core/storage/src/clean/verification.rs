@@ -6,13 +6,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ottla_protocol::ids::{Offset, ProducerId, Timestamp};
-use ottla_protocol::records::BatchHeader;
 
 use crate::disk::OpenMode;
 use crate::epochs::EpochCache;
 use crate::error::{Context, StorageError};
 use crate::location::{LogLocation, ext};
-use crate::scan::{SCAN_CHUNK, Scanner};
+use crate::scan::{Entry, SCAN_CHUNK, Scanner};
 use crate::segment::Segment;
 use crate::txn_index::{self, AbortedTxn};
 use crate::verify::{Cursor, DamageKind, Extent, Transactions};
@@ -86,9 +85,7 @@ impl Verification {
             if let Some(producer_id) = found.context("read", &path)? {
                 self.on_abort(producer_id, entry.base_offset, &listed);
             }
-            if let Some(header) = &entry.header {
-                self.track(header);
-            }
+            self.track(&entry);
         }
         if cursor.is_at_end() {
             self.check_end(loc, &cursor)?;
@@ -102,8 +99,11 @@ impl Verification {
         offset < self.upper_bound || self.transactions.awaits_marker()
     }
 
-    fn track(&mut self, header: &BatchHeader) {
-        if header.is_control() {
+    fn track(&mut self, entry: &Entry) {
+        let Some(header) = &entry.header else { return };
+        if entry.is_padding() {
+            self.first_batches.clear();
+        } else if header.is_control() {
             self.markers.insert(header.producer_id, header.base_offset);
             self.first_batches.remove(&header.producer_id);
         } else if header.is_transactional() {

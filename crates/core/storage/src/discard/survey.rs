@@ -204,6 +204,9 @@ impl Survey {
         entry: &Entry,
     ) -> io::Result<()> {
         self.latest_epoch = entry.leader_epoch;
+        if entry.is_padding() {
+            self.open.clear();
+        }
         let Some(header) = entry.header.filter(|it| it.is_transactional() && !entry.is_empty())
         else {
             return Ok(());

@@ -10,6 +10,7 @@ use ottla_protocol::records::{CRC_START, entries};
 
 use super::{DamageSite, Patch};
 use crate::error::{Context, StorageError};
+use crate::padding::PADDING_BYTES_MIN;
 use crate::resync::{ANY_OFFSET, find_intact_batch};
 use crate::scan::{Entry, SEEK_CHUNK, Scanner, Step};
 use crate::verify::{DamageKind, contradicting_epoch};
@@ -107,7 +108,6 @@ impl DamageSite {
     /// enough, because the next patch adds the rest.
     fn run_of_batches(&self, batches: &[Batch<'_>]) -> io::Result<Option<Patch>> {
         let (start, size) = (self.damage.position, self.extent.size);
-        let may_grow = self.is_dense && !self.extent.is_active;
         let mut patch = Patch { position: start, bytes: Vec::new(), end: self.damage.offset };
         let mut position = start;
         for batch in batches {
@@ -117,7 +117,10 @@ impl DamageSite {
             let is_whole =
                 !batch.entry.is_compacted() || batch.has_content_of(&self.stored(position, batch)?);
             let end = position.saturating_add(batch.entry.size);
-            if !(base == patch.end || skips_deleted) || !is_whole || (end > size && !may_grow) {
+            if !(base == patch.end || skips_deleted)
+                || !is_whole
+                || (end > size && !self.may_grow())
+            {
                 break;
             }
             if end > size.max(self.segment_bytes) && position >= size && position > 0 {
@@ -126,9 +129,12 @@ impl DamageSite {
                 }
                 break;
             }
+            if base > patch.end && !self.is_tiered {
+                patch.bytes.extend(self.padding(PADDING_BYTES_MIN).unwrap_or_default());
+            }
             patch.bytes.extend(batch.bytes);
             patch.end = batch.entry.next_offset();
-            position = end;
+            position = start.saturating_add(patch.bytes.len() as u32); // A segment bounds it.
             if self.continues_at(position, patch.end)? {
                 return Ok(Some(patch));
             }
@@ -156,6 +162,10 @@ impl DamageSite {
 
     fn has_epoch_of(&self, batch: &Batch<'_>) -> bool {
         contradicting_epoch(&self.epochs, &batch.entry).is_none()
+    }
+
+    pub(super) const fn may_grow(&self) -> bool {
+        self.is_dense && !self.extent.is_active
     }
 
     const fn is_gap(&self) -> bool {

@@ -13,10 +13,10 @@ use crate::error::{Context, StorageError};
 use crate::flush::replace;
 use crate::location::ext;
 use crate::log::Log;
-use crate::producers::{Producers, TxnEnd};
+use crate::producers::Producers;
 use crate::scan::{SCAN_CHUNK, Scanner, Step};
 use crate::segment::Segment;
-use crate::txn_index::ENTRY_LEN;
+use crate::txn_index::{AbortedTxn, ENTRY_LEN};
 
 /// The producer state after the first segments of a log.
 #[derive(Default)]
@@ -97,15 +97,9 @@ impl Log {
         let mut scanner = Scanner::new(file.as_ref(), 0, segment.size, SCAN_CHUNK);
         let mut index = Vec::new();
         while let Step::Entry { position, entry } = scanner.step_headers().context("read", &path)? {
-            if entry.header.is_some_and(|header| header.is_transactional())
-                && let Some(txn) =
-                    scanner.replay(position, &entry, producers).context("read", &path)?
-            {
-                producers.on_high_watermark(entry.next_offset());
-                if txn.end == TxnEnd::Abort {
-                    index.extend(producers.index_entry(&txn).encode());
-                }
-            }
+            let aborted =
+                scanner.replay_abort(position, &entry, producers).context("read", &path)?;
+            index.extend(aborted.iter().flat_map(AbortedTxn::encode));
         }
         Ok(index)
     }

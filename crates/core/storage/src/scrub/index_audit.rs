@@ -88,6 +88,8 @@ impl IndexAudit {
             self.largest_of_records = self.largest_of_records.max(entry.max_timestamp);
         }
         self.is_compacted |= entry.is_compacted() || entry.base_offset > self.next_offset;
+        // The index may list transactions whose batches a padding has replaced.
+        self.is_compacted |= entry.is_padding();
         self.next_offset = entry.next_offset();
         if let Some(producer) = self.transactions.observe(scanner, position, entry, ())? {
             let stable_end = self.transactions.first_open_offset().unwrap_or(entry.next_offset());

@@ -35,6 +35,10 @@ impl<P: Copy> Transactions<P> {
         entry: &Entry,
         place: P,
     ) -> io::Result<Option<ProducerId>> {
+        if entry.is_padding() {
+            self.open.clear();
+            self.open_below = 0;
+        }
         let is_relevant = entry.header.filter(|it| it.is_transactional() && it.has_producer_id());
         let Some(header) = is_relevant.filter(|_| !entry.is_empty()) else { return Ok(None) };
         let producer_id = header.producer_id;

@@ -29,6 +29,7 @@ mod log_loader;
 mod log_model;
 mod lost_offsets;
 mod mirror_append;
+mod padding;
 mod producer_state;
 mod repair;
 mod scrub;

@@ -6,7 +6,6 @@ use ottla_protocol::ids::{Offset, Timestamp};
 use super::SegmentCopy;
 use crate::error::{Context, StorageError};
 use crate::location::ext;
-use crate::producers::TxnEnd;
 use crate::scan::{SCAN_CHUNK, Scanner, Step};
 use crate::segment::can_reach;
 use crate::txn_index::{self, AbortedTxn};
@@ -45,15 +44,9 @@ impl SegmentCopy {
             }
             next = entry.next_offset();
             max_timestamp = max_timestamp.max(entry.max_timestamp);
-            if entry.header.is_some_and(|header| header.is_transactional())
-                && let Some(txn) =
-                    scanner.replay(position, &entry, &mut producers).context("read", &path)?
-            {
-                producers.on_high_watermark(next);
-                if txn.end == TxnEnd::Abort {
-                    aborted.push(producers.index_entry(&txn));
-                }
-            }
+            aborted.extend(
+                scanner.replay_abort(position, &entry, &mut producers).context("read", &path)?,
+            );
         }
         let is_index_right = self.lists(&aborted)?;
         self.check_intact()?;
