@@ -38,10 +38,22 @@ pub struct Loss {
     /// The description of the evidence.
     pub cause: String,
     segment: Offset,
-    /// Whether the loss includes a gap between segments, which may have had a transaction index of its own.
-    is_gap: bool,
+    markers: LostMarkers,
+    /// The producer id in the header, if the loss is one batch. It may be corrupt.
+    producer_id: Option<ProducerId>,
     /// The leader epoch of the last intact batch.
     previous_epoch: LeaderEpoch,
+}
+
+/// The transaction markers that a [`Loss`] may include.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LostMarkers {
+    /// The loss is one data batch.
+    None,
+    /// The segment's transaction index lists the abort markers.
+    Indexed,
+    /// An abort marker may be lost together with its index entry.
+    Unindexed,
 }
 
 /// A marker that replaces a lost one. Without it, the producer's next marker would decide the transaction.
@@ -75,7 +87,8 @@ impl Discard {
     /// Verifies all batches of the log in `dir`, and changes nothing.
     ///
     /// # Errors
-    /// An I/O error; [`StorageError::Corrupt`] for a leader epoch checkpoint or a needed transaction index.
+    /// An I/O error; [`StorageError::Corrupt`] for a leader epoch checkpoint or a needed transaction index, or if a
+    /// loss has too few offsets for the markers that keep aborted records hidden.
     pub fn plan(
         disk: impl Into<LogDisk>,
         dir: &Path,

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::{Range, RangeInclusive};
 
 use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::records::BATCH_HEADER_LEN;
 
-use super::{Evidence, Loss};
-use crate::disk::OpenMode;
+use super::{Evidence, Loss, LostMarkers};
+use crate::disk::{DiskFile, OpenMode};
 use crate::epochs::EpochCache;
 use crate::error::{Context, StorageError};
 use crate::flush::{EPOCH_FILE, epoch_path};
@@ -15,10 +16,13 @@ use crate::location::{LogLocation, ext, parse_name};
 use crate::marker::parse_marker;
 use crate::producers::{Producers, TxnEnd};
 use crate::recovery::{UNREPLAYED, has_raised_base};
-use crate::resync::{ANY_OFFSET, Place, resume_after};
-use crate::scan::{Entry, SCAN_CHUNK, Scanner};
-use crate::segment::Segment;
+use crate::resync::{ANY_OFFSET, Place, is_zero, resume_after};
+use crate::scan::{Entry, SCAN_CHUNK, SEEK_CHUNK, Scanner, Step};
+use crate::segment::{Segment, can_reach};
 use crate::verify::{Cursor, Extent};
+
+/// The sizes of a transaction marker. A delete horizon lengthens its timestamp delta.
+const MARKER_BYTES: RangeInclusive<u32> = 78..=87;
 
 /// The files of a log's directory, by the offsets in their names.
 #[derive(Default)]
@@ -51,7 +55,13 @@ pub(super) struct Interrupted {
     /// The transaction's last batch before the loss.
     pub(super) last_batch: LastBatch,
     /// The producer's next intact marker.
-    pub(super) next_end: Option<TxnEnd>,
+    pub(super) next_marker: Option<Marker>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Marker {
+    pub(super) offset: Offset,
+    pub(super) end: TxnEnd,
 }
 
 pub(super) struct Survey {
@@ -86,6 +96,23 @@ impl Files {
             }
         }
         Ok(files)
+    }
+
+    /// A segment needs no transaction index, so only the other two show whether it has lost its indexes.
+    fn has_indexes(&self, base: Offset) -> bool {
+        self.offset_indexes.contains(&base) && self.time_indexes.contains(&base)
+    }
+
+    /// Returns the largest offset in a segment's indexes; -1 if there is none.
+    fn last_indexed_offset(
+        &self,
+        loc: &LogLocation,
+        extent: Extent,
+    ) -> Result<Offset, StorageError> {
+        if !self.has_indexes(extent.base) {
+            return Ok(Offset::NONE);
+        }
+        Segment::existing(extent.base, extent.size, Timestamp::NONE).last_indexed_offset(loc)
     }
 
     pub(super) fn read_epochs(&self, loc: &LogLocation) -> Result<EpochCache, StorageError> {
@@ -150,9 +177,10 @@ impl Survey {
                 return Ok(());
             }
             let file_end = Place { position: extent.size, offset: extent.end };
-            let Some(cause) = fault else {
+            let Some(mut cause) = fault else {
                 if self.is_proven_gap(loc, &cursor)? {
-                    self.add_loss(loc, extent.base, start..file_end, None);
+                    let cause = "the records are missing".to_owned();
+                    self.add_loss(self.loss(loc, extent, &(start..file_end), cause));
                 }
                 return Ok(());
             };
@@ -161,10 +189,67 @@ impl Survey {
                 (Some(resumed), _) => resumed,
                 (None, _) if !extent.is_active => file_end,
                 (None, Some(offset)) => Place { offset, ..file_end },
-                (None, None) => return Ok(()),
+                (None, None) => {
+                    let Some(offset) = self.end_of_tail(loc, &*file, extent, start)? else {
+                        return Ok(());
+                    };
+                    cause.push_str("; without a recovery point, later offsets may be lost too");
+                    Place { offset, ..file_end }
+                }
             };
-            self.add_loss(loc, extent.base, start..end, Some(cause));
+            let mut loss = self.loss(loc, extent, &(start..end), cause);
+            let batch = only_batch(&*file, &loss).context("read", &path)?;
+            loss.markers = self.lost_markers(loc, extent, &loss, batch)?;
+            loss.producer_id = batch.and_then(|it| it.header).map(|header| header.producer_id);
+            self.add_loss(loss);
             (cursor.position, cursor.expected) = (end.position, end.offset);
+        }
+    }
+
+    /// Returns the offset up to which the log's corrupt tail reaches at least; `None` for preallocated space.
+    fn end_of_tail(
+        &self,
+        loc: &LogLocation,
+        file: &dyn DiskFile,
+        extent: Extent,
+        start: Place,
+    ) -> Result<Option<Offset>, StorageError> {
+        let indexed_end = self.files.last_indexed_offset(loc, extent)?.plus(1);
+        let ends = self.files.snapshots.iter().copied().chain([indexed_end]);
+        let end = ends.filter(|end| *end > start.offset && can_reach(extent.base, *end)).max();
+        if end.is_some() {
+            return Ok(end);
+        }
+        let is_unused = has_only_zeros(file, start.position..extent.size)
+            .at("read", || loc.path(extent.base, ext::LOG))?;
+        Ok((!is_unused).then(|| start.offset.plus(1)))
+    }
+
+    /// Classifies a loss that begins with corrupt bytes. `batch` is its [`only_batch`].
+    fn lost_markers(
+        &self,
+        loc: &LogLocation,
+        extent: Extent,
+        loss: &Loss,
+        batch: Option<Entry>,
+    ) -> Result<LostMarkers, StorageError> {
+        let is_data = |batch: Entry| {
+            !MARKER_BYTES.contains(&batch.size) && batch.header.is_some_and(|it| !it.is_control())
+        };
+        if batch.is_some_and(is_data) {
+            return Ok(LostMarkers::None);
+        }
+        let last = loss.offsets.end.plus(-1);
+        let is_synced = self.evidence.recovery_point.is_some_and(|point| last < point);
+        // Otherwise later segments may be lost too, with their transaction indexes.
+        let ends_in_segment = loss.positions.end < extent.size
+            || batch.is_some()
+            || loss.offsets.start == last
+            || self.files.last_indexed_offset(loc, extent)? == last;
+        if is_synced && ends_in_segment && self.files.has_indexes(extent.base) {
+            Ok(LostMarkers::Indexed)
+        } else {
+            Ok(LostMarkers::Unindexed)
         }
     }
 
@@ -225,7 +310,8 @@ impl Survey {
         self.open.remove(&marker.producer_id);
         for txn in &mut self.interrupted {
             if txn.last_batch.producer_id == marker.producer_id {
-                txn.next_end.get_or_insert(marker.end);
+                txn.next_marker
+                    .get_or_insert(Marker { offset: entry.base_offset, end: marker.end });
             }
         }
         Ok(())
@@ -236,38 +322,64 @@ impl Survey {
         if !extent.suspects_gap_from(expected) {
             return Ok(false);
         }
-        let Files { offset_indexes, time_indexes, .. } = &self.files;
-        let has_orphan = offset_indexes.range(expected..extent.end).any(|it| *it > extent.base);
-        let has_indexes =
-            offset_indexes.contains(&extent.base) && time_indexes.contains(&extent.base);
+        let has_orphan =
+            self.files.offset_indexes.range(expected..extent.end).any(|it| *it > extent.base);
+        let has_indexes = self.files.has_indexes(extent.base);
         let segment = Segment::existing(extent.base, extent.size, Timestamp::NONE);
         Ok(extent.is_gapless || has_orphan || (has_indexes && segment.proves_gap(loc, cursor)?))
     }
 
-    /// Records a loss. It has a `fault` if it begins with corrupt bytes.
-    fn add_loss(
-        &mut self,
+    /// Describes a loss of whose batches nothing is known.
+    fn loss(
+        &self,
         loc: &LogLocation,
-        segment: Offset,
-        places: std::ops::Range<Place>,
-        fault: Option<String>,
-    ) {
-        let loss = self.losses.len();
-        let open = self.open.values();
-        self.interrupted.extend(open.map(|&(first_offset, last_batch)| Interrupted {
-            loss,
-            first_offset,
-            last_batch,
-            next_end: None,
-        }));
-        self.losses.push(Loss {
-            path: loc.path(segment, ext::LOG),
+        extent: Extent,
+        places: &Range<Place>,
+        cause: String,
+    ) -> Loss {
+        Loss {
+            path: loc.path(extent.base, ext::LOG),
             offsets: places.start.offset..places.end.offset,
             positions: places.start.position..places.end.position,
-            is_gap: fault.is_none(),
-            cause: fault.unwrap_or_else(|| "the records are missing".to_owned()),
-            segment,
+            cause,
+            segment: extent.base,
+            markers: LostMarkers::Unindexed,
+            producer_id: None,
             previous_epoch: self.latest_epoch,
-        });
+        }
     }
+
+    fn add_loss(&mut self, loss: Loss) {
+        if loss.markers != LostMarkers::None && !loss.offsets.is_empty() {
+            let open = self.open.values();
+            self.interrupted.extend(open.map(|&(first_offset, last_batch)| Interrupted {
+                loss: self.losses.len(),
+                first_offset,
+                last_batch,
+                next_marker: None,
+            }));
+        }
+        self.losses.push(loss);
+    }
+}
+
+/// Returns the header at the start of a loss, if it accounts for exactly the lost bytes and offsets.
+fn only_batch(file: &dyn DiskFile, loss: &Loss) -> io::Result<Option<Entry>> {
+    let Loss { positions, offsets, .. } = loss;
+    let mut scanner = Scanner::new(file, positions.start, positions.end, SEEK_CHUNK);
+    let Step::Entry { position, entry } = scanner.step()? else { return Ok(None) };
+    let is_whole = position + entry.size == positions.end
+        && offsets.start.plus(entry.offset_count()) == offsets.end;
+    Ok(is_whole.then_some(entry))
+}
+
+fn has_only_zeros(file: &dyn DiskFile, positions: Range<u32>) -> io::Result<bool> {
+    for position in positions.clone().step_by(SCAN_CHUNK) {
+        let mut chunk = vec![0; SCAN_CHUNK.min((positions.end - position) as usize)];
+        file.read_at(&mut chunk, position.into())?;
+        if !is_zero(&chunk) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

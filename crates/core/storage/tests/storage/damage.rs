@@ -48,7 +48,7 @@ pub(crate) fn change_batch(disk: &MemDisk, offset: i64, change: impl FnOnce(&mut
     disk.put(segment_path(0), &bytes);
 }
 
-fn discard(disk: &MemDisk, evidence: Evidence) -> Discard {
+pub(crate) fn discard(disk: &MemDisk, evidence: Evidence) -> Discard {
     let plan = || Discard::plan(Arc::new(disk.clone()), Path::new(DIR), evidence).unwrap();
     let discard = plan();
     discard.execute().unwrap();

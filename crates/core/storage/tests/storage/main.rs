@@ -21,6 +21,7 @@ mod crash;
 mod crash_recovery;
 mod damage;
 mod dirs;
+mod discard;
 mod flush;
 mod gaps;
 mod kafka_semantics;
