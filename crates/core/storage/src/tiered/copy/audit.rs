@@ -4,12 +4,14 @@ use bytes::Bytes;
 use ottla_protocol::ids::{Offset, Timestamp};
 
 use super::SegmentCopy;
+use crate::epochs::EpochCache;
 use crate::error::{Context, StorageError};
 use crate::location::ext;
+use crate::resync::{Place, resume_after};
 use crate::scan::{SCAN_CHUNK, Scanner, Step};
 use crate::segment::can_reach;
 use crate::txn_index::{self, AbortedTxn};
-use crate::verify::contradicting_epoch;
+use crate::verify::{Cursor, Extent, contradicting_epoch};
 
 /// The findings of [`SegmentCopy::audit`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,7 +27,7 @@ pub struct SegmentAudit {
 }
 
 impl SegmentCopy {
-    /// Reads the batch headers.
+    /// Reads the batch headers, and verifies the batches if they contradict the transaction index.
     ///
     /// # Errors
     /// A read failed, or the log was truncated.
@@ -48,21 +50,32 @@ impl SegmentCopy {
                 scanner.replay_abort(position, &entry, &mut producers).context("read", &path)?,
             );
         }
-        let is_index_right = self.lists(&aborted)?;
+        let transactions = self.rebuilt_txn_index(&aborted)?;
         self.check_intact()?;
         let may_be_lost = !is_compacted && can_reach(self.base, self.next);
         Ok(SegmentAudit {
-            transactions: (!is_index_right)
-                .then(|| aborted.iter().flat_map(AbortedTxn::encode).collect()),
+            transactions,
             wrong_epoch_at,
             missing_from: (next < self.next && may_be_lost).then_some(next),
             max_timestamp: (max_timestamp > self.max_timestamp).then_some(max_timestamp),
         })
     }
 
-    /// Whether the transaction index agrees with the `derived` entries. Those may lack transactions if a batch is corrupt,
-    /// or if the producer snapshot at the segment's base offset is missing.
-    fn lists(&self, derived: &[AbortedTxn]) -> Result<bool, StorageError> {
+    /// Returns a new transaction index, if verified batches confirm that the stored one contradicts the `unverified` entries.
+    fn rebuilt_txn_index(&self, unverified: &[AbortedTxn]) -> Result<Option<Bytes>, StorageError> {
+        let has_snapshot = self.nearest_snapshot(self.base)?.0 == self.base;
+        if self.lists(unverified, has_snapshot)? {
+            return Ok(None);
+        }
+        let VerifiedAborts { aborted, is_intact } = self.verified_aborts()?;
+        if self.lists(&aborted, has_snapshot && is_intact)? {
+            return Ok(None);
+        }
+        Ok(Some(aborted.iter().flat_map(AbortedTxn::encode).collect()))
+    }
+
+    /// Whether the transaction index agrees with the `derived` entries. Unless those are complete, it may list more.
+    fn lists(&self, derived: &[AbortedTxn], is_complete: bool) -> Result<bool, StorageError> {
         let stored = match self.files.txn_index.as_deref().map(|file| self.read_txn_index(file)) {
             None => Ok(Vec::new()),
             Some(bytes) => bytes.and_then(|bytes| txn_index::decode_all(&bytes, &self.loc.dir)),
@@ -82,25 +95,47 @@ impl SegmentCopy {
             };
             is_equal &= listed.first_offset == txn.first_offset;
         }
-        Ok(is_equal
-            || self.nearest_snapshot(self.base)?.0 != self.base
-            || self.has_corrupt_batch()?)
+        Ok(is_equal || !is_complete)
     }
 
-    fn has_corrupt_batch(&self) -> Result<bool, StorageError> {
-        let path = self.loc.path(self.base, ext::LOG);
-        let mut scanner = Scanner::new(self.files.log.as_ref(), 0, self.size_bytes, SCAN_CHUNK);
-        loop {
-            let (position, entry) = match scanner.step().context("read", &path)? {
-                Step::Entry { position, entry } => (position, entry),
-                Step::End => return Ok(false),
-                Step::Invalid(_) => return Ok(true),
-            };
-            if scanner.verify(position, &entry).context("read", &path)?.is_err() {
-                return Ok(true);
+    fn verified_aborts(&self) -> Result<VerifiedAborts, StorageError> {
+        let mut producers = self.producers_at(self.base)?;
+        let (file, path) = (self.files.log.as_ref(), self.loc.path(self.base, ext::LOG));
+        let mut cursor = Cursor::at_start(Extent {
+            base: self.base,
+            end: self.next,
+            size: self.size_bytes,
+            is_active: false,
+            is_end_confirmed: false,
+            is_gapless: false,
+        });
+        let mut scanner = Scanner::new(file, 0, self.size_bytes, SCAN_CHUNK);
+        let mut found = VerifiedAborts { aborted: Vec::new(), is_intact: true };
+        while !cursor.is_at_end() {
+            let place = Place { position: cursor.position, offset: cursor.expected };
+            let verified = cursor.advance(&mut scanner, &EpochCache::EMPTY, Offset::NONE);
+            if let Ok(entry) = verified.context("read", &path)? {
+                let aborted = scanner.replay_abort(place.position, &entry, &mut producers);
+                found.aborted.extend(aborted.context("read", &path)?);
+                continue;
             }
+            found.is_intact = false;
+            // Like a padding, the damage may stand for any marker.
+            producers.on_padding();
+            let resumed = resume_after(file, place, self.size_bytes, self.next);
+            let Some(resumed) = resumed.context("read", &path)? else { break };
+            (cursor.position, cursor.expected) = (resumed.position, resumed.offset);
+            scanner = Scanner::new(file, resumed.position, self.size_bytes, SCAN_CHUNK);
         }
+        Ok(found)
     }
+}
+
+/// The transaction index entries that a segment's intact batches prove.
+struct VerifiedAborts {
+    aborted: Vec<AbortedTxn>,
+    /// Whether all batches are intact. Otherwise entries may be missing, or begin too late.
+    is_intact: bool,
 }
 
 /// Whether the `listed` entry makes consumers skip at least the records of the `derived` one.

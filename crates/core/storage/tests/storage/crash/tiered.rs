@@ -546,6 +546,27 @@ fn an_audit_finds_a_lost_segment_and_rebuilds_a_lost_transaction_index() {
 }
 
 #[test]
+fn no_wrong_bit_of_a_batch_makes_an_audit_replace_the_transaction_index() {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (mut log, _) = open(&disk, &tiered(), clean()).unwrap();
+    for (sequence, (producer, is_committed)) in (0..).zip([(2, true), (3, false), (2, false)]) {
+        let options =
+            BatchOptions { transactional: true, ..idempotent(producer.into(), 0, sequence / 2) };
+        append(&mut log, &build(options, 0, &["v"])).unwrap();
+        crate::compaction::append_marker(&mut log, producer, is_committed, 0);
+    }
+    log.roll(at(0)).unwrap();
+    let copy = log.segment_to_copy(Offset(0)).unwrap().unwrap();
+    let intact = disk.get(segment_path(0)).unwrap();
+    for bit in 0..8 * intact.len() {
+        let mut corrupt = intact.clone();
+        corrupt[bit / 8] ^= 1 << (bit % 8);
+        disk.put(segment_path(0), &corrupt);
+        assert_eq!(copy.audit().unwrap().transactions, None, "byte {}, bit {}", bit / 8, bit % 8);
+    }
+}
+
+#[test]
 fn a_log_whose_records_were_deleted_is_not_blank() {
     let (_, mut log) = filled(&tiered());
     log.increase_log_start_offset(END);
