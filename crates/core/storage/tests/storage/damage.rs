@@ -230,6 +230,45 @@ fn a_crash_leaves_all_segments_in_the_log_or_all_set_aside() {
 }
 
 #[test]
+fn a_further_new_copy_keeps_the_first_log_and_the_latest_one() {
+    let settings = small_compacted().with_topic(|it| it.segment_bytes = 400);
+    let contents = |disk: &MemDisk, suffix: &str| {
+        let paths = disk.tree().into_iter().filter(|path| path.ends_with(suffix));
+        Vec::from_iter(paths.map(|path| disk.get(path).unwrap()))
+    };
+    for earlier_copies in [1, 2] {
+        for operations in 0.. {
+            let (disk, mut log, _) = transactions(&settings);
+            let first = contents(&disk, ".log");
+            for copy in 0..earlier_copies {
+                log.set_aside().unwrap();
+                for _ in 0..8 {
+                    append(&mut log, &batch(copy, &[&"v".repeat(100)])).unwrap();
+                }
+            }
+            flush(&mut log);
+            let latest = contents(&disk, ".log");
+            disk.crash_after_ops(operations);
+            let is_complete = log.set_aside().is_ok();
+            let disk = disk.crash_keep_all();
+            let (mut log, _) = open(&disk, &settings, unclean(Offset(0))).unwrap();
+            let context = format!("{earlier_copies} copies, {operations} operations");
+            assert!(contents(&disk, ".log.replaced") == first, "{context}");
+            if is_complete || log.log_end_offset() != Offset(8) {
+                assert_eq!(log.log_end_offset(), Offset(0), "{context}");
+                assert!(contents(&disk, ".log.2.replaced") == latest, "{context}");
+            }
+            assert!(log.has_replaced_segments(), "{context}");
+            log.delete_replaced_segments().unwrap();
+            assert!(contents(&disk, ".replaced").is_empty(), "{context}");
+            if is_complete {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
 fn a_discard_loses_only_the_corrupt_batch_and_keeps_the_outcome_of_each_transaction() {
     let all = [0, 1, 6, 7];
     for (offsets_lost, marker, remaining) in [
