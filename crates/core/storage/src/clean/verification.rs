@@ -82,8 +82,8 @@ impl Verification {
             let verified = cursor.advance(&mut scanner, &self.epochs, Offset::NONE);
             let entry = verified.context("read", &path)?.map_err(|it| before.damage(loc, it))?;
             let found = self.transactions.observe(&mut scanner, before.position, &entry, ());
-            if let Some(producer_id) = found.context("read", &path)? {
-                self.on_abort(producer_id, entry.base_offset, &listed);
+            if let Some(abort) = found.context("read", &path)? {
+                self.on_abort(abort.producer_id, entry.base_offset, &listed);
             }
             self.track(&entry);
         }

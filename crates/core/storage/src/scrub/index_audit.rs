@@ -27,6 +27,8 @@ pub(super) struct IndexAudit {
     largest_of_records: Timestamp,
     largest: Timestamp,
     transactions: Transactions<()>,
+    /// The aborted transactions that the batches show.
+    aborted: Vec<AbortedTxn>,
     /// For each abort marker, the highest last stable offset that its index entry may have.
     abort_markers: BTreeMap<(Offset, ProducerId), Offset>,
     next_offset: Offset,
@@ -56,6 +58,7 @@ impl IndexAudit {
             largest_of_records: Timestamp::NONE,
             largest: Timestamp::NONE,
             transactions: Transactions::new(),
+            aborted: Vec::new(),
             abort_markers: BTreeMap::new(),
             next_offset: extent.base,
             is_compacted: false,
@@ -91,9 +94,10 @@ impl IndexAudit {
         // The index may list transactions whose batches a padding has replaced.
         self.is_compacted |= entry.is_padding();
         self.next_offset = entry.next_offset();
-        if let Some(producer) = self.transactions.observe(scanner, position, entry, ())? {
+        if let Some(abort) = self.transactions.observe(scanner, position, entry, ())? {
             let stable_end = self.transactions.first_open_offset().unwrap_or(entry.next_offset());
-            self.abort_markers.insert((entry.base_offset, producer), stable_end);
+            self.abort_markers.insert((entry.base_offset, abort.producer_id), stable_end);
+            self.aborted.extend(abort.txn);
         }
         Ok(())
     }
@@ -133,7 +137,7 @@ impl IndexAudit {
                 all.iter().map(|txn| ((txn.last_offset, txn.producer_id), txn.first_offset)),
             )
         };
-        let (listed, found) = (first_offsets(stored), first_offsets(&self.transactions.aborted));
+        let (listed, found) = (first_offsets(stored), first_offsets(&self.aborted));
         let lists_all =
             found.iter().all(|(marker, first)| listed.get(marker).is_some_and(|it| it <= first));
         // Compaction removes the records of a transaction, and later its marker.

@@ -14,6 +14,7 @@ use crate::location::{LogLocation, ext};
 use crate::log::Log;
 use crate::read::LogReader;
 use crate::scan::{SCAN_CHUNK, Scanner, Step};
+use crate::txn_index::AbortedTxn;
 
 /// The largest read that is checked under the partition's lock. Its last batch and markers may double that.
 const INLINE_BYTES_MAX: u32 = 64 << 10;
@@ -68,6 +69,8 @@ struct Walk<'a> {
     bytes: u64,
     spans: Vec<Span>,
     transactions: Transactions<Boundary>,
+    /// In marker order.
+    aborted: Vec<AbortedTxn>,
 }
 
 /// The place before a batch.
@@ -201,6 +204,7 @@ impl<'a> Walk<'a> {
             bytes: 0,
             spans: Vec::new(),
             transactions: Transactions::new(),
+            aborted: Vec::new(),
         }
     }
 
@@ -244,9 +248,8 @@ impl<'a> Walk<'a> {
             }
             if self.want.is_committed {
                 let boundary = Boundary { span, position, offset };
-                self.transactions
-                    .observe(&mut scanner, position, &entry, boundary)
-                    .at("read", path)?;
+                let abort = self.transactions.observe(&mut scanner, position, &entry, boundary);
+                self.aborted.extend(abort.at("read", path)?.and_then(|abort| abort.txn));
             }
             self.bytes += u64::from(entry.size);
             if self.spans.len() == span {
@@ -294,7 +297,7 @@ impl<'a> Walk<'a> {
         }
         self.spans.retain(|span| !span.positions.is_empty());
         if self.want.is_committed {
-            let aborts = Aborts::Derived(self.transactions.aborted.into());
+            let aborts = Aborts::Derived(self.aborted.into());
             self.spans.iter_mut().for_each(|span| span.aborts = aborts.clone());
         }
         self.spans

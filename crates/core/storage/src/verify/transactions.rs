@@ -18,23 +18,28 @@ pub(crate) struct Transactions<P> {
     /// The transactions that have begun below this offset and are still open.
     open_below: usize,
     bound: Offset,
-    /// In marker order. A first offset is that of the first observed batch.
-    pub(crate) aborted: Vec<AbortedTxn>,
+}
+
+/// An observed abort marker.
+pub(crate) struct Abort {
+    pub(crate) producer_id: ProducerId,
+    /// `None` if no batch of the transaction was observed. Its first offset is that of the first observed batch.
+    pub(crate) txn: Option<AbortedTxn>,
 }
 
 impl<P: Copy> Transactions<P> {
     pub(crate) const fn new() -> Self {
-        Self { open: BTreeMap::new(), open_below: 0, bound: Offset(i64::MAX), aborted: Vec::new() }
+        Self { open: BTreeMap::new(), open_below: 0, bound: Offset(i64::MAX) }
     }
 
-    /// Observes the verified batch at `position`. Returns the producer if it is an abort marker.
+    /// Observes the verified batch at `position`.
     pub(crate) fn observe(
         &mut self,
         scanner: &mut Scanner<'_>,
         position: u32,
         entry: &Entry,
         place: P,
-    ) -> io::Result<Option<ProducerId>> {
+    ) -> io::Result<Option<Abort>> {
         if entry.is_padding() {
             self.open.clear();
             self.open_below = 0;
@@ -49,14 +54,13 @@ impl<P: Copy> Transactions<P> {
         let payload =
             scanner.read_entry(position, entry)?.get(BATCH_HEADER_LEN..).unwrap_or_default();
         let Some(marker) = parse_marker(&header, payload) else { return Ok(None) };
-        let is_abort = marker.end == TxnEnd::Abort;
+        let mut txn = None;
         if let Some((first_offset, _)) = self.open.remove(&producer_id) {
             self.open_below -= usize::from(first_offset < self.bound);
             let (last_offset, last_stable_offset) = (entry.base_offset, first_offset);
-            let txn = AbortedTxn { producer_id, first_offset, last_offset, last_stable_offset };
-            self.aborted.extend(is_abort.then_some(txn));
+            txn = Some(AbortedTxn { producer_id, first_offset, last_offset, last_stable_offset });
         }
-        Ok(is_abort.then_some(producer_id))
+        Ok((marker.end == TxnEnd::Abort).then_some(Abort { producer_id, txn }))
     }
 
     /// Opens a producer's transaction, unless it has one.
