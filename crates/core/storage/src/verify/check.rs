@@ -1,5 +1,9 @@
 //! Checks the batches that a read wants. For a `read_committed` consumer, the check continues until it has seen the markers
 //! of their transactions.
+//!
+//! Only the batches before the first transaction without a marker become trusted, so the next check reads the others again.
+//! For a sequential reader, a check continues until it can trust half of what it has read. A replay's checks then read
+//! the log at most about twice, however long its transactions are.
 
 use std::sync::Arc;
 
@@ -44,6 +48,8 @@ pub struct RangeCheck {
     epochs: EpochCache,
     /// Whether a gap between segments may hide a marker.
     suspects_gaps: bool,
+    /// Whether the reader has used up an earlier check.
+    is_sequential: bool,
     want: Want,
     version: LogVersion,
 }
@@ -65,6 +71,8 @@ struct Walk<'a> {
     epochs: &'a EpochCache,
     want: Want,
     is_inline: bool,
+    /// Whether the walk continues until it can trust half of `bytes`.
+    trusts_half: bool,
     /// The size of the verified batches from `want.from` on.
     bytes: u64,
     spans: Vec<Span>,
@@ -79,6 +87,8 @@ struct Boundary {
     span: usize,
     position: u32,
     offset: Offset,
+    /// The value of [`Walk::bytes`] there.
+    bytes: u64,
 }
 
 /// Why a walk has left a segment without an error.
@@ -106,10 +116,12 @@ impl LogReader<'_> {
             Err(error) => matches!(error, StorageError::Cold(_)),
         };
         if needs_job {
-            let ahead = if log.trusted.is_continued_at(want.from) { READS_AHEAD } else { 1 };
+            let is_sequential = log.trusted.is_continued_at(want.from);
+            let ahead = if is_sequential { READS_AHEAD } else { 1 };
             let bytes = want.bytes.saturating_mul(ahead).min(AHEAD_BYTES_MAX).max(want.bytes);
             let check =
                 log.range_check(at, start, Want { bytes: bytes.min(JOB_BYTES_MAX), ..want })?;
+            let check = RangeCheck { is_sequential, ..check };
             return Err(StorageError::Cold(ColdRead::Check(Arc::new(check))));
         }
         if let Some(span) = walk.into_spans(stop.is_ok()).into_iter().next() {
@@ -137,6 +149,7 @@ impl Log {
             later: later.map(|at| self.extent(at)).collect::<Result<_, _>>()?,
             epochs: self.epochs_to_verify().clone(),
             suspects_gaps: self.is_dense(),
+            is_sequential: false,
             want,
             version: self.version(),
         })
@@ -163,6 +176,7 @@ impl RangeCheck {
     #[must_use]
     pub fn run(&self) -> Checked {
         let mut walk = Walk::new(&self.loc, &self.epochs, self.want, false);
+        walk.trusts_half = self.is_sequential;
         let mut cursor = self.start;
         let error = self.walk(&mut walk, &mut cursor).err();
         let spans = walk.into_spans(error.is_none());
@@ -173,7 +187,7 @@ impl RangeCheck {
         walk.segment(&*self.file, cursor)?;
         walk.transactions.await_only_below(cursor.expected.min(self.want.upper_bound));
         for extent in &self.later {
-            if !walk.transactions.awaits_marker() {
+            if !walk.needs_marker(cursor.expected) {
                 break;
             }
             let is_suspect = self.suspects_gaps || cursor.extent.is_gapless;
@@ -201,6 +215,7 @@ impl<'a> Walk<'a> {
             epochs,
             want,
             is_inline,
+            trusts_half: false,
             bytes: 0,
             spans: Vec::new(),
             transactions: Transactions::new(),
@@ -224,7 +239,7 @@ impl<'a> Walk<'a> {
             if !is_wanted {
                 self.transactions.await_only_below(cursor.expected);
             }
-            if !is_wanted && !self.transactions.awaits_marker() {
+            if !is_wanted && !self.needs_marker(cursor.expected) {
                 return Ok(Stop::Done);
             }
             if cursor.is_at_end() {
@@ -247,7 +262,7 @@ impl<'a> Walk<'a> {
                 continue;
             }
             if self.want.is_committed {
-                let boundary = Boundary { span, position, offset };
+                let boundary = Boundary { span, position, offset, bytes: self.bytes };
                 let abort = self.transactions.observe(&mut scanner, position, &entry, boundary);
                 self.aborted.extend(abort.at("read", path)?.and_then(|abort| abort.txn));
             }
@@ -265,8 +280,20 @@ impl<'a> Walk<'a> {
                 span,
                 position: cursor.position,
                 offset: cursor.expected,
+                bytes: self.bytes,
             });
         }
+    }
+
+    /// Whether the walk must continue at `next`, behind the wanted batches. It may then await further transactions.
+    fn needs_marker(&mut self, next: Offset) -> bool {
+        if self.trusts_half
+            && !self.transactions.awaits_marker()
+            && self.transactions.first_open().is_some_and(|open| 2 * open.bytes < self.bytes)
+        {
+            self.transactions.await_below(next.min(self.want.upper_bound));
+        }
+        self.transactions.awaits_marker()
     }
 
     fn is_too_long(&self, next: &Step, extent: &Extent) -> bool {

@@ -74,9 +74,14 @@ impl<P: Copy> Transactions<P> {
     /// Makes [`Self::awaits_marker`] ignore the transactions that begin at or above `bound`.
     pub(crate) fn await_only_below(&mut self, bound: Offset) {
         if bound < self.bound {
-            self.bound = bound;
-            self.open_below = self.open.values().filter(|(first, _)| *first < bound).count();
+            self.await_below(bound);
         }
+    }
+
+    /// Like [`Self::await_only_below`], but may also raise the bound.
+    pub(crate) fn await_below(&mut self, bound: Offset) {
+        self.bound = bound;
+        self.open_below = self.open.values().filter(|(first, _)| *first < bound).count();
     }
 
     pub(crate) const fn awaits_marker(&self) -> bool {

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use ottla_protocol::ids::{Monotonic, Offset};
-use ottla_protocol::records::BatchOptions;
+use ottla_protocol::records::{BatchOptions, batches};
 use ottla_storage::{
-    Audience, Log, LogDisk, LogSettings, LogSlice, OpenLog, ReadError, ReadPolicy, StorageError,
+    AbortedTxn, Audience, Log, LogDisk, LogSettings, LogSlice, OpenLog, ReadError, ReadPolicy,
+    StorageError,
 };
-use ottla_testkit::MemDisk;
+use ottla_testkit::{MemDisk, OpKind, WithTopic};
 
 use crate::common::*;
-use crate::compaction::{Model, small_compacted};
+use crate::compaction::{Model, append_marker, small_compacted};
 
 struct Verifying;
 
@@ -81,4 +82,65 @@ fn a_read_from_a_gap_before_an_open_transaction_ends() {
     disk.put(segment_path(0), &batches.concat());
     open(&disk, &small_compacted(), unclean(Offset(0))).unwrap().0.close(at(0)).unwrap();
     assert_eq!(read(&mut reopen(&disk), Offset(1), Offset(5)).len, 0);
+}
+
+/// Writes 16 MB of transactions that each span 2 MB, and of which one ends every 200 KB.
+fn write_overlapping_transactions(disk: &MemDisk, settings: &LogSettings) {
+    let (mut log, _) = open(disk, settings, clean()).unwrap();
+    for round in 0..80 {
+        for producer in 0..10 {
+            let options = BatchOptions { transactional: true, ..idempotent(producer, 0, round) };
+            append(&mut log, &build(options, 0, &[&"v".repeat(20_000)])).unwrap();
+        }
+        append_marker(&mut log, (round % 10) as u8, round % 3 == 0, 0);
+    }
+    for producer in 0..10 {
+        append_marker(&mut log, producer, true, 0);
+    }
+    log.close(at(0)).unwrap();
+}
+
+#[test]
+fn the_checks_of_a_replay_read_long_overlapping_transactions_about_twice() {
+    for segment_bytes in [1 << 20, 1 << 30] {
+        let disk = MemDisk::with_dirs(&["/data"]);
+        let settings = small().with_topic(|topic| {
+            topic.segment_bytes = segment_bytes;
+            topic.segment_index_bytes = 1 << 20;
+        });
+        write_overlapping_transactions(&disk, &settings);
+        let mut log = open_verifying(&disk, settings, clean());
+        let (mut from, end) = (Offset(0), log.log_end_offset());
+        let indexed = log.reader().aborted_transactions(from, end).unwrap();
+        let (mut served_bytes, mut checked_bytes) = (0, 0);
+        disk.record_ops();
+        while from < end {
+            let read = log.reader().verifying(Audience::Committed).read(from, 30_000, end, true);
+            if let Err(ReadError::Storage(StorageError::Cold(check))) = read {
+                drop(disk.take_ops());
+                assert!(log.apply_check(check.fetch().unwrap().unwrap()).is_none());
+                for read in disk.take_ops().iter().filter(|op| op.kind == OpKind::Read) {
+                    checked_bytes +=
+                        read.detail.split_once('+').unwrap().1.parse::<usize>().unwrap();
+                }
+                continue;
+            }
+            let slice = read.unwrap();
+            let derived = log.reader().aborted_in(&slice, end).unwrap();
+            for batch in batches(&slice.read().unwrap()).flatten() {
+                let header = batch.header();
+                let includes = |txn: &AbortedTxn| {
+                    txn.producer_id == header.producer_id
+                        && (txn.first_offset..txn.last_offset).contains(&header.base_offset)
+                };
+                assert_eq!(derived.iter().any(includes), indexed.iter().any(includes), "{from}");
+                served_bytes += batch.size();
+                from = header.next_offset();
+            }
+        }
+        assert!(
+            checked_bytes < served_bytes * 5 / 2,
+            "{checked_bytes} bytes for {served_bytes}, in segments of {segment_bytes}"
+        );
+    }
 }
