@@ -186,14 +186,7 @@ impl LogManager {
         }
         let replica = Replica { topic, index, state: partition, directory, recovery, path, is_new };
         match self.open_replica_log(&replica, config) {
-            Ok(OpenedLog {
-                log,
-                must_sync,
-                high_watermark,
-                has_damage,
-                is_emptied,
-                is_candidate,
-            }) => {
+            Ok(OpenedLog { log, high_watermark, findings }) => {
                 let name = PartitionName {
                     topic: ByteString::from(&*topic.name),
                     topic_id: topic.id,
@@ -203,10 +196,10 @@ impl LogManager {
                 if partition.replicas.len() > 1 {
                     opened.restore_high_watermark(high_watermark);
                 }
-                if is_emptied {
+                if findings.is_emptied {
                     opened.mark_emptied();
                 }
-                if is_candidate {
+                if findings.is_candidate {
                     opened.mark_recovery_candidate();
                 }
                 if self.is_unproven(&replica) {
@@ -220,13 +213,13 @@ impl LogManager {
                 opened.apply_metadata(partition, &self.ctx.cache, self.ctx.runtime.now());
                 opened.set_deferred_changes(job_directory.is_some());
                 let opened = Arc::new(opened);
-                if must_sync {
+                if findings.must_sync {
                     self.flusher.add_recovered(&opened);
                 }
                 self.ctx.partitions.insert(Arc::clone(&opened));
                 self.preferred_dirs.remove(&log_name(&opened));
                 request_repair(&self.ctx, &opened);
-                if has_damage {
+                if findings.has_damage {
                     self.scrubber.rescan((topic.id, index));
                 }
                 // Set the flags last, or a concurrent checkpoint could clear them and omit the new log.
@@ -379,7 +372,8 @@ impl LogManager {
         // Keep the checkpointed offsets until here: after an error, the retry needs them.
         recovery.forget(&topic.name, index);
         let has_damage = log.has_unreplayed_batches() || recovered.lost_end.is_some();
-        Ok(OpenedLog { log, must_sync, high_watermark, has_damage, is_emptied, is_candidate })
+        let findings = Findings { must_sync, has_damage, is_emptied, is_candidate };
+        Ok(OpenedLog { log, high_watermark, findings })
     }
 
     fn open_options(&self, replica: &Replica<'_>, has_topic_id: bool) -> OpenLog {
@@ -612,11 +606,16 @@ struct Replica<'a> {
 
 struct OpenedLog {
     log: Log,
-    /// Whether recovered records still have to be synced.
-    must_sync: bool,
     /// The checkpointed high watermark.
     high_watermark: Offset,
-    /// Whether opening the log has found damage, which the scrub must report.
+    findings: Findings,
+}
+
+/// What opening a log has shown.
+struct Findings {
+    /// Whether recovered records still have to be synced.
+    must_sync: bool,
+    /// Whether the log has damage, which the scrub must report.
     has_damage: bool,
     /// Whether the log has lost all its records.
     is_emptied: bool,

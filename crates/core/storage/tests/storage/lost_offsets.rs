@@ -12,13 +12,15 @@ use crate::common::*;
 use crate::damage::{change_batch, first_damage, offsets, one_segment, transactions};
 use crate::verified_reads::open_verifying;
 
+type Loss = fn(&MemDisk);
+
 fn remove_segment(disk: &MemDisk, base: i64) {
     disk.remove_file(Path::new(&segment_path(base))).unwrap();
 }
 
 #[test]
 fn an_only_replica_stops_readers_at_its_lost_end_and_reuses_no_offset() {
-    let losses: [(&str, i64, fn(&MemDisk)); 4] = [
+    let losses: [(&str, i64, Loss); 4] = [
         ("zeroed", 5, |disk| change_batch(disk, 5, |tail| tail.fill(0))),
         ("cut", 8, |disk| {
             let bytes = disk.get(segment_path(0)).unwrap();

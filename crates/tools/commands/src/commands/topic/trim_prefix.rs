@@ -11,7 +11,6 @@ use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome, check, failed};
 use crate::io::output::Out;
 use crate::shared::consent;
-use crate::shared::messages::warn;
 use crate::shared::problems::first_failure;
 
 pub(crate) const EXAMPLES: &str = "Examples:
