@@ -48,7 +48,7 @@ pub struct Checkpoint {
     pub damage: Option<String>,
     /// The entries that contradict their checksums. They are not among `offsets`.
     pub corrupt: Offsets,
-    /// The entries with the [`GAPLESS_PREFIX`], by their topics' names. They are not among `offsets`.
+    /// The entries with the [`GAPLESS_PREFIX`], by their topics' names, if the file is verified. They are not among `offsets`.
     pub gapless: Offsets,
     /// Whether the file has a correct checksum of all its entries, so that this release was the last to write it.
     pub is_verified: bool,
@@ -73,9 +73,6 @@ pub enum InvalidCheckpoint {
         /// The expected format of an entry.
         expected: &'static str,
     },
-    /// The entries contradict the file's checksum.
-    #[error("the entries do not match their checksum")]
-    Checksum,
     /// The last line lacks its newline, so the file may be truncated.
     #[error("the last line has no newline and may be truncated")]
     Cut,
@@ -97,7 +94,7 @@ pub fn read(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Checkpoint, DirsE
     let path = dir.join(name);
     let parsed = match files::read_text(disk, &path) {
         Ok(None) => return Ok(Checkpoint::default()),
-        Ok(Some(text)) => parse(&text).and_then(verify).map_err(|error| error.to_string()),
+        Ok(Some(text)) => parse(&text).map(verify).map_err(|error| error.to_string()),
         Err(DirsError::Malformed { what, .. }) => Err(what),
         Err(error) => return Err(error),
     };
@@ -134,12 +131,11 @@ pub fn write<'a>(
 }
 
 /// Compares the entries with their checksums, if the file has any.
-fn verify(mut entries: Offsets) -> Result<Checkpoint, InvalidCheckpoint> {
+fn verify(mut entries: Offsets) -> Checkpoint {
     let stored = entries.remove(&(FILE_CHECKSUM.to_owned(), PartitionIndex(0)));
     let others = entries.iter().map(|((topic, index), offset)| (topic.as_str(), *index, *offset));
-    if stored.is_some_and(|stored| stored != file_checksum(others)) {
-        return Err(InvalidCheckpoint::Checksum);
-    }
+    // The other logs still need their recovery points, so a wrong checksum only voids the evidence of losses.
+    let is_verified = stored == Some(file_checksum(others));
     let gapless = entries.extract_if(.., |(topic, _), _| topic.starts_with(GAPLESS_PREFIX));
     let gapless = Offsets::from_iter(
         gapless
@@ -151,7 +147,8 @@ fn verify(mut entries: Offsets) -> Result<Checkpoint, InvalidCheckpoint> {
         checksums.is_empty()
             || checksums.get(&(checksum_key(topic), *index)) == Some(&checksum(*offset))
     });
-    Ok(Checkpoint { offsets, damage: None, corrupt, gapless, is_verified: stored.is_some() })
+    let gapless = if is_verified { gapless } else { Offsets::new() };
+    Checkpoint { offsets, damage: None, corrupt, gapless, is_verified }
 }
 
 /// Returns the checksum of the entries in the order of their names. As in [`parse`], a repeated name keeps its last offset.

@@ -73,7 +73,8 @@ impl ScanSummary {
     pub(super) fn doubt_future_epoch(&mut self, reached: Option<LeaderEpoch>, known: &EpochCache) {
         let Some(((own, start), reached)) = self.lone_last_epoch().zip(reached) else { return };
         let previous = self.epochs.iter().rev().nth(1).map(|(epoch, _)| *epoch);
-        let expected = known.epoch_at(start).max(previous).unwrap_or(reached);
+        let Some(previous) = previous.or_else(|| known.epoch_at(start.plus(-1))) else { return };
+        let expected = known.epoch_at(start).unwrap_or(previous).max(previous);
         if own > reached.max(expected) {
             self.replace_last_epoch(expected);
         }

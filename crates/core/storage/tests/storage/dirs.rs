@@ -311,6 +311,8 @@ fn any_wrong_bit_voids_the_evidence_of_the_recovery_points() {
         disk.put(path, &bytes);
         assert!(!read().is_verified || read() == intact, "bit {bit}");
     }
+    disk.put(path, String::from_utf8(original).unwrap().replace(" 70\n", " 30\n").as_bytes());
+    assert_eq!(read().offsets[&("a".to_owned(), PartitionIndex(0))], Offset(3));
 }
 
 #[test]
