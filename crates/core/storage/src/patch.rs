@@ -39,7 +39,8 @@ pub struct DamageSite {
     log_start: Offset,
     /// Whether every offset should have a record. Only then may a patch change the segment's size.
     is_dense: bool,
-    is_tiered: bool,
+    /// Whether a repair of a tiered log may lower the log start offset again.
+    is_start_in_doubt: bool,
     segment_bytes: u32,
     version: LogVersion,
 }
@@ -121,7 +122,7 @@ impl Log {
             epochs: self.epochs_to_verify().clone(),
             log_start: self.log_start,
             is_dense: self.is_dense(),
-            is_tiered: self.is_tiered(),
+            is_start_in_doubt: self.released_end() < self.log_start,
             segment_bytes: self.settings.topic.segment_bytes,
             version: checked.version,
         }))

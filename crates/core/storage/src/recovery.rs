@@ -13,7 +13,7 @@ mod replay;
 mod txn_indexes;
 mod wrong_epochs;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -165,14 +165,12 @@ impl Log {
         }
         log.trusted.gapless_from = log.active_segment_base();
         recovery.lost_end = log.keep_lost_end(options)?;
-        log.check_last_epoch(
-            last_batch.filter(|_| rebuilt_from.is_none() && !below_start),
-            &mut recovery,
-        )?;
+        let last_batch = last_batch.filter(|_| rebuilt_from.is_none() && !below_start);
+        log.check_last_epoch(last_batch, &mut recovery)?;
         recovery.wrong_epochs = recovery.wrong_epochs.or(recovery.disputed_epoch.take());
         log.trim_epochs();
         log.extend_lineage()?;
-        log.correct_local_epochs(rebuilt_from.unwrap_or(log.next_offset))?;
+        log.correct_local_epochs(rebuilt_from.unwrap_or(log.next_offset), options.leader_epoch)?;
         log.load_producers(rebuilt_from.map(|from| from.max(options.recovery_point)))?;
         if !options.suspends_expiry {
             log.expire_producers(options.now.wall);
@@ -382,8 +380,8 @@ impl Log {
             self.next_offset = summary.next.max(segment.base);
             if !self.is_tiered() {
                 summary.doubt_last_epoch(durable);
-                summary.doubt_future_epoch(options.leader_epoch, &self.epochs);
             }
+            summary.doubt_future_epoch(options.leader_epoch, &self.epochs);
             recovery.disputed_epoch =
                 summary.disputed_epoch.take().or(recovery.disputed_epoch.take());
             self.rebuild_epochs(&summary);
@@ -593,10 +591,6 @@ struct Files {
     segments: BTreeMap<Offset, FileSizes>,
     /// The index files without a `.log` file.
     orphans: BTreeMap<Offset, FileSizes>,
-    /// Whether a deletion or compaction had left files behind.
-    had_leftovers: bool,
-    /// See [`leftovers::half_deleted`].
-    half_deleted: BTreeSet<Offset>,
     snapshots: Vec<Offset>,
     has_epochs: bool,
     has_remote_start: bool,
@@ -618,7 +612,6 @@ impl Files {
             [".swap", ".cleaned", ".deleted", ".tmp"].iter().any(|suffix| name.ends_with(suffix))
         };
         let had_leftovers = entries.iter().any(|entry| leftover(&entry.name));
-        let half_deleted = leftovers::half_deleted(&entries);
         let was_setting_aside = entries.iter().any(set_aside::is_marker);
         if had_leftovers {
             leftovers::resolve(loc, &entries)?;
@@ -631,7 +624,7 @@ impl Files {
         } else {
             entries
         };
-        let mut files = Self { had_leftovers, half_deleted, ..Self::default() };
+        let mut files = Self::default();
         let mut indexes = Vec::new();
         for entry in entries.iter().filter(|entry| !entry.is_dir) {
             files.has_epochs |= entry.name == "leader-epoch-checkpoint";

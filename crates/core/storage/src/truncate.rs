@@ -561,6 +561,8 @@ impl Log {
             changes.push(Change::Sync);
             changes.extend(renames);
         }
+        // An index that outlasts its segment's renamed file would pass for the evidence of a lost segment.
+        changes.push(Change::Sync);
         let names = NamesWork::new(&self.loc, changes);
         self.retention_renames = Some(names.clone());
         let due = now.monotonic.plus_millis(self.settings.topic.file_delete_delay_ms);

@@ -13,12 +13,12 @@ use crate::resync::{Place, resume_after};
 use crate::verify::DamageKind;
 
 impl DamageSite {
-    /// A tiered log may lower its log start offset again, which would expose the padding.
+    /// A lower log start offset would expose the padding.
     pub(super) fn begins_in_deleted_batch(&self, batches: &[Batch<'_>]) -> bool {
         let is_served = |batch: &Batch<'_>| batch.entry.base_offset <= self.damage.offset;
         self.damage.kind == DamageKind::Batch
             && self.damage.offset < self.log_start
-            && !self.is_tiered
+            && !self.is_start_in_doubt
             && !batches.first().is_some_and(is_served)
     }
 

@@ -70,6 +70,16 @@ impl DamageSite {
             return Ok(Plan::CorrectEpochs);
         }
         let end = self.extent.end.min(high_watermark);
+        // The checkpoint may be wrong too, if crash recovery has guessed where the batch's epoch starts.
+        let is_known_epoch =
+            self.epochs.entries().iter().any(|it| it.epoch == first.entry.leader_epoch);
+        if self.damage.kind == DamageKind::Epoch
+            && is_known_epoch
+            && first.entry.last_offset < end
+            && let Some(patch) = self.same_batch(std::slice::from_ref(first))?
+        {
+            return Ok(Plan::Apply(patch));
+        }
         let is_unusable = |it: &Batch<'_>| it.entry.last_offset >= end || !self.has_epoch_of(it);
         let unusable = batches.iter().position(is_unusable);
         batches.truncate(unusable.unwrap_or(batches.len()));
@@ -129,7 +139,7 @@ impl DamageSite {
                 }
                 break;
             }
-            if base > patch.end && !self.is_tiered {
+            if base > patch.end && !self.is_start_in_doubt {
                 patch.bytes.extend(self.padding(PADDING_BYTES_MIN).unwrap_or_default());
             }
             patch.bytes.extend(batch.bytes);

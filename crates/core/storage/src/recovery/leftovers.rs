@@ -13,7 +13,7 @@ use crate::scan::{Entry, SCAN_CHUNK, Scanner, Step};
 use crate::txn_index;
 
 /// Returns the segments whose deletion has renamed the `.log` file, but not yet the offset index.
-pub(super) fn half_deleted(entries: &[DirEntry]) -> BTreeSet<Offset> {
+fn half_deleted(entries: &[DirEntry]) -> BTreeSet<Offset> {
     let renamed = |wanted: &str| {
         let names = entries.iter().filter_map(|it| parse_name(it.name.strip_suffix(".deleted")?));
         BTreeSet::from_iter(names.filter(|(_, ext)| *ext == wanted).map(|(base, _)| base))
@@ -42,6 +42,14 @@ pub(crate) fn resolve(loc: &LogLocation, entries: &[DirEntry]) -> Result<(), Sto
             has_discarded = true;
         } else {
             swaps.push((base, ext));
+        }
+    }
+    // The renamed file shows that the remaining index is no evidence of a lost segment, so it must outlast that index.
+    for base in half_deleted(entries) {
+        if !names().any(|name| parse_name(name.trim_end_matches(".swap")) == Some((base, ext::LOG)))
+        {
+            loc.remove(&loc.path(base, ext::INDEX))?;
+            has_discarded = true;
         }
     }
     // The `.cleaned` files must outlast the `.swap` files that they invalidate. Otherwise the startup

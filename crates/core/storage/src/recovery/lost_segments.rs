@@ -1,9 +1,8 @@
 //! Keeps the evidence that a segment's `.log` file or the log's end was lost, so that reads stop there until a repair.
 //!
 //! Without its first segment, a log would start later, and its followers would delete the same records. The leader epoch
-//! checkpoint shows the earlier start, because it is trimmed with the log. After a crash it may be outdated, so an index
-//! file of the lost segment must agree. If both mislead, the peers have no records there either, and the log starts later
-//! after all.
+//! checkpoint shows the earlier start, because it is trimmed with the log. After a crash it may be outdated, so the offset
+//! index of the lost segment must agree: no deletion leaves that behind. Without the index, the other replicas decide.
 
 use std::ops::Range;
 
@@ -17,6 +16,12 @@ use crate::location::ext;
 use crate::log::{Active, Log};
 use crate::segment::{Segment, can_reach};
 
+impl Files {
+    fn has_orphan_index(&self, base: Offset) -> bool {
+        self.orphans.get(&base).is_some_and(|sizes| sizes.index.is_some())
+    }
+}
+
 impl Log {
     /// Replaces a lost first segment with an empty one, and deletes the orphaned index files that prove nothing.
     pub(super) fn examine_orphans(
@@ -27,17 +32,15 @@ impl Log {
         let is_mirror = self.settings.topic.ottla_mirror_state.is_some();
         let is_examined = self.loc.policy.is_some() && !is_mirror;
         if is_examined && let Some(base) = self.lost_first_segment(files, options) {
+            self.trusted.has_inferred_first_segment = !files.has_orphan_index(base);
             self.insert_first_segment(base, files, options)?;
-            self.trusted.has_inferred_first_segment = true;
         }
         let start = self.known_start(options).unwrap_or(options.log_start_offset);
         if self.segments.is_empty() && self.must_keep_lost_end(start, options) {
             self.insert_first_segment(start, files, options)?;
         }
         for (base, sizes) in std::mem::take(&mut files.orphans) {
-            let is_evidence =
-                is_examined && sizes.index.is_some() && !files.half_deleted.contains(&base);
-            let is_kept = is_evidence && self.mark_gap_at(base);
+            let is_kept = is_examined && sizes.index.is_some() && self.mark_gap_at(base);
             let found = [
                 (ext::INDEX, sizes.index),
                 (ext::TIME_INDEX, sizes.time_index),
@@ -101,18 +104,14 @@ impl Log {
         let first = self.segments.first()?.base;
         let start = self.known_start(options)?;
         // Crash recovery would truncate the log at a gap above the recovery point.
-        if !self.settings.keeps_start_locally || start >= first || options.recovery_point < first {
-            return None;
-        }
-        // A crash can interrupt retention anywhere, but a log without retention never loses its first segment.
-        let may_be_retention =
-            !options.clean && (files.had_leftovers || options.recovery_point == first);
-        if may_be_retention && self.settings.topic.cleanup_policy.delete {
+        if self.is_tiered() || start >= first || options.recovery_point < first {
             return None;
         }
         let orphan = files.orphans.range(..=start).next_back().map(|(base, _)| *base);
-        let orphan = orphan.filter(|base| !files.half_deleted.contains(base));
-        orphan.or(options.clean.then_some(start)).filter(|base| can_reach(*base, first))
+        let orphan = orphan.filter(|base| files.has_orphan_index(*base));
+        // With tiered storage, earlier leader epochs may belong to remote records.
+        let trusts_epochs = options.clean && self.settings.keeps_start_locally;
+        orphan.or(trusts_epochs.then_some(start)).filter(|base| can_reach(*base, first))
     }
 
     fn insert_first_segment(
@@ -131,8 +130,7 @@ impl Log {
         self.unsynced.dir_entries.change();
         let sizes: FileSizes = files.orphans.remove(&base).unwrap_or_default();
         let mut segment = Segment::existing(base, 0, options.now.wall);
-        segment.precedes_orphan =
-            sizes.index.is_some() && !self.settings.topic.cleanup_policy.delete;
+        segment.precedes_orphan = sizes.index.is_some();
         segment.txn_len = u32::try_from(sizes.txn_index.unwrap_or(0)).unwrap_or(0);
         self.segments.insert(0, segment);
         files.segments.insert(base, sizes);

@@ -57,6 +57,12 @@ impl Log {
     /// Makes the leader epochs of segment `at` those of its batches.
     pub(crate) fn correct_epochs(&mut self, at: usize) -> Result<(), StorageError> {
         self.trusted.on_rewrite();
+        if self.is_tiered()
+            && let Some(local) = self.read_epochs_below(self.next_offset)?
+        {
+            self.adopt_local_epochs(&local);
+            return Ok(());
+        }
         let (extent, observed) = (self.extent(at)?, self.epochs_of_batches(at)?);
         let bounds = observed.as_ref().and_then(|it| it.entries().first().zip(it.entries().last()));
         let (Some(observed), Some((first, last)), false) = (&observed, bounds, self.is_tiered())

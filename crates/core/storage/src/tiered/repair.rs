@@ -7,7 +7,7 @@
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 
 use crate::config::OpenLog;
-use crate::epochs::EpochCache;
+use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{Context, StorageError};
 use crate::flush::replace;
 use crate::log::Log;
@@ -183,36 +183,67 @@ impl Log {
         Ok(())
     }
 
-    /// Rebuilds the leader epochs of the local records if the checkpoint was older than they are. `scanned_from` is
-    /// the offset from which recovery has already done so.
+    /// Rebuilds the leader epochs of the local records if the checkpoint contradicts the last batch below `scanned_from`,
+    /// from where on recovery has already done so. A batch is itself wrong if the metadata has not `reached` its epoch.
     pub(crate) fn correct_local_epochs(
         &mut self,
         scanned_from: Offset,
+        reached: Option<LeaderEpoch>,
     ) -> Result<(), StorageError> {
         let last = scanned_from.min(self.next_offset).plus(-1);
         if !self.is_tiered() || last < self.local_log_start_offset() {
             return Ok(());
         }
         let Some(segment) = self.segments.get(self.segment_at(last)) else { return Ok(()) };
-        let found = match segment.find(&self.loc, last) {
+        let batch = match segment.find(&self.loc, last) {
+            Ok(Some((_, batch))) => batch,
             // The scrub reports a corrupt batch.
-            Err(StorageError::Corrupt { .. }) => None,
-            found => found?,
+            Ok(None) | Err(StorageError::Corrupt { .. }) => return Ok(()),
+            Err(error) => return Err(error),
         };
-        let is_checkpoint_outdated = found.is_some_and(|(_, batch)| {
-            Some(batch.leader_epoch) > self.epochs.epoch_at(batch.last_offset)
-        });
-        if is_checkpoint_outdated && let Some(local) = self.read_epochs_below(self.next_offset)? {
-            self.tier.has_assumed_epochs = true;
-            self.epochs.truncate_from_end(self.local_log_start_offset());
-            for entry in local.entries() {
-                // Assigning an epoch below the latest would remove the epochs of remote records.
-                if Some(entry.epoch) > self.epochs.latest() {
-                    self.epochs.assign(entry.epoch, entry.start_offset);
-                }
-            }
-            self.unsynced.epochs.change();
+        let (own, listed) = (batch.leader_epoch, self.epochs.epoch_at(batch.last_offset));
+        if listed == Some(own) {
+            return Ok(());
+        }
+        let Some(local) = self.read_epochs_below(self.next_offset)? else { return Ok(()) };
+        let is_shared = local.epoch_at(batch.base_offset.plus(-1)) == Some(own);
+        let is_reached = |epoch| reached.is_none_or(|reached| epoch <= reached);
+        let is_checkpoint_outdated = Some(own) > listed && is_reached(own);
+        let is_checkpoint_raised = listed.is_some_and(|listed| own < listed && !is_reached(listed));
+        if is_shared || is_checkpoint_outdated || is_checkpoint_raised {
+            self.adopt_local_epochs(&local);
         }
         Ok(())
+    }
+
+    /// Replaces the leader epochs of the local records with `local`, those of their batches.
+    pub(crate) fn adopt_local_epochs(&mut self, local: &EpochCache) {
+        let local_start = self.local_log_start_offset();
+        let Some(first) =
+            local.epoch_at(local_start).or(local.entries().first().map(|it| it.epoch))
+        else {
+            return;
+        };
+        let known = std::mem::take(&mut self.epochs);
+        if self.log_start < local_start {
+            // The first entry records the log start offset.
+            self.epochs.assign(LeaderEpoch(0), self.log_start);
+        }
+        let is_remote = |it: &&EpochEntry| it.start_offset < local_start && it.epoch <= first;
+        let local = local
+            .entries()
+            .iter()
+            .map(|it| EpochEntry { start_offset: it.start_offset.max(local_start), ..*it });
+        // A leader's epoch may have no batch yet.
+        let unwritten = known.entries().iter().filter(|it| it.start_offset >= self.next_offset);
+        let remote = known.entries().iter().filter(is_remote).copied();
+        for entry in remote.chain(local).chain(unwritten.copied()) {
+            // Assigning an epoch below the latest would remove the epochs of remote records.
+            if Some(entry.epoch) > self.epochs.latest() {
+                self.epochs.assign(entry.epoch, entry.start_offset);
+            }
+        }
+        self.tier.has_assumed_epochs = true;
+        self.unsynced.epochs.change();
     }
 }

@@ -66,7 +66,7 @@ impl Log {
 
     /// Restores [`Self::gapless_from`] in a log that no other program has changed since.
     pub fn restore_gapless_from(&mut self, from: Offset) {
-        // An inferred first segment may stand for one that retention or an operator has deleted.
+        // An inferred first segment may stand for one that an operator has deleted.
         let second = self.segments.get(1).filter(|_| self.trusted.has_inferred_first_segment);
         let lowest = second.map_or(from, |second| second.base);
         self.trusted.gapless_from = self.trusted.gapless_from.min(from.max(lowest));
@@ -78,6 +78,12 @@ impl Log {
         !topic.cleanup_policy.compact
             && topic.ottla_mirror_state.is_none()
             && !self.trusted.was_compacted
+    }
+
+    /// Whether a gap behind `extent` needs the confirmation of a peer. No compaction removes a log's first segment.
+    pub(crate) fn doubts_gap_after(&self, extent: &Extent) -> bool {
+        let is_first = self.segments.first().is_some_and(|first| first.base == extent.base);
+        self.is_dense() || (is_first && self.trusted.has_inferred_first_segment && extent.size == 0)
     }
 
     /// Fails if `cursor` is at the end of segment `at`, and records may be missing behind it.
@@ -92,6 +98,10 @@ impl Log {
         if segment.proves_gap(&self.loc, &Cursor { extent, ..*cursor })? {
             return Err(cursor.gap(&self.loc, DamageKind::Missing));
         }
-        if self.is_dense() { Err(cursor.gap(&self.loc, DamageKind::Gap)) } else { Ok(()) }
+        if self.doubts_gap_after(&extent) {
+            Err(cursor.gap(&self.loc, DamageKind::Gap))
+        } else {
+            Ok(())
+        }
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use ottla_protocol::ids::Offset;
 use ottla_storage::discard::{Discard, Evidence};
-use ottla_storage::{Disk, OpenLog};
-use ottla_testkit::MemDisk;
+use ottla_storage::{Disk, LocalRetention, OpenLog};
+use ottla_testkit::{MemDisk, WithTopic};
 
 use crate::common::*;
 use crate::damage::{change_batch, first_damage, offsets, one_segment, transactions};
@@ -74,16 +74,62 @@ fn a_discard_of_a_lost_end_commits_no_aborted_transaction() {
 }
 
 #[test]
-fn after_a_graceful_shutdown_a_lost_first_segment_never_passes_for_retention() {
-    let mut settings = one_segment();
+fn a_lost_first_segment_never_passes_for_retention_or_compaction() {
+    for (is_clean, has_index, compact) in
+        [(true, true, false), (false, true, false), (false, true, true), (true, false, true)]
+    {
+        let row = format!("clean {is_clean}, index {has_index}, compact {compact}");
+        let mut settings = one_segment().with_topic(|it| it.cleanup_policy.compact = compact);
+        settings.keeps_start_locally = true;
+        let (disk, mut log, _) = transactions(&settings);
+        log.roll(at(0)).unwrap();
+        log.close(at(0)).unwrap();
+        remove_segment(&disk, 0);
+        disk.put(segment_path(9) + ".cleaned", &[]);
+        for index in [".index", ".timeindex"].into_iter().filter(|_| !has_index) {
+            disk.remove_file(Path::new(&segment_path(0).replace(".log", index))).unwrap();
+        }
+        let log =
+            open_verifying(&disk, settings, OpenLog { clean: is_clean, ..unclean(Offset(9)) });
+        assert_eq!(log.log_start_offset(), Offset(0), "{row}");
+        let damage = first_damage(&log).unwrap().damage;
+        assert_eq!((damage.offset, damage.kind.is_proven()), (Offset(0), has_index), "{row}");
+    }
+}
+
+#[test]
+fn no_crash_during_retention_looks_like_a_lost_first_segment() {
+    let mut settings = one_segment().with_topic(|it| it.retention_bytes = 0);
     settings.keeps_start_locally = true;
-    let (disk, mut log, _) = transactions(&settings);
-    log.roll(at(0)).unwrap();
-    log.close(at(0)).unwrap();
-    remove_segment(&disk, 0);
-    let log = open_verifying(&disk, settings, OpenLog { recovery_point: Offset(9), ..clean() });
-    assert_eq!(log.log_start_offset(), Offset(0));
-    assert_eq!(first_damage(&log).unwrap().damage.offset, Offset(0));
+    for seed in 0..200 {
+        let (disk, mut log, _) = transactions(&settings);
+        log.roll(at(0)).unwrap();
+        flush(&mut log);
+        let retired = log.enforce_retention(Offset(9), at(0)).unwrap();
+        retired.unwrap().files.run().unwrap();
+        let log = open_verifying(&disk.crash(seed), settings.clone(), unclean(Offset(9)));
+        assert_eq!(log.log_start_offset(), Offset(9), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_tiered_log_adopts_no_raised_leader_epoch_from_its_last_batch_or_its_checkpoint() {
+    let faults: [(&str, Loss); 2] = [
+        ("batch", |disk| change_batch(disk, 8, |marker| marker[13] ^= 1)),
+        ("checkpoint", |disk| disk.put(format!("{DIR}/leader-epoch-checkpoint"), b"0\n1\n99 0\n")),
+    ];
+    let mut settings = one_segment();
+    settings.local_retention = Some(LocalRetention { ms: -1, bytes: -1, is_copy_disabled: false });
+    for (name, fault) in faults {
+        for clean in [true, false] {
+            let (disk, mut log, _) = transactions(&settings);
+            log.close(at(0)).unwrap();
+            fault(&disk);
+            let options = OpenLog { leader_epoch: Some(EPOCH), clean, ..unclean(Offset(9)) };
+            let log = open_verifying(&disk, settings.clone(), options);
+            assert_eq!(log.latest_epoch(), Some(EPOCH), "{name}, {clean}");
+        }
+    }
 }
 
 #[test]

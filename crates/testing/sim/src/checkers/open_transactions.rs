@@ -13,6 +13,7 @@ use crate::violation::{Violation, ViolationKind};
 struct Producers {
     /// The leader epoch of the last batch, and the log end offset. They identify the log's contents.
     position: (Option<LeaderEpoch>, Offset),
+    log_start: Offset,
     /// The first offset of each known producer's open transaction.
     open: BTreeMap<ProducerId, Option<Offset>>,
 }
@@ -22,6 +23,7 @@ impl Producers {
     fn of(replica: &Partition) -> Option<Self> {
         let state = replica.with_log_of((None, false), |log, offsets| Self {
             position: (log.epoch_at(offsets.log_end.plus(-1)), offsets.log_end),
+            log_start: offsets.log_start,
             open: log.producers().map(|it| (it.producer_id, it.txn_first_offset)).collect(),
         });
         // Such a replica serves nothing behind its damage, and rebuilds this state after the repair.
@@ -57,6 +59,11 @@ impl Simulation {
                 for (id, producers) in &members {
                     for (other_id, other) in &members {
                         let Some((producer, first)) = producers.ended_on(other) else { continue };
+                        // A replay forgets the transactions that are open at a padding, which precedes the log start.
+                        if self.was_damaged(*other_id, (topic.id, index.0), first..other.log_start)
+                        {
+                            continue;
+                        }
                         return Err(ViolationKind::ReplicasDiverged.with(format!(
                             "{}-{index} ends at {} on brokers {id} and {other_id}, but only {id} has an open \
                              transaction of producer {producer}, from offset {first}",
@@ -78,6 +85,7 @@ mod tests {
     fn only_a_replica_without_the_producer_may_lack_its_open_transaction() {
         let replica = |end, open: &[Option<i64>]| Producers {
             position: (Some(LeaderEpoch(1)), Offset(end)),
+            log_start: Offset::ZERO,
             open: open.iter().map(|first| (ProducerId(7), first.map(Offset))).collect(),
         };
         for (case, other, has_ended) in [

@@ -88,6 +88,20 @@ impl Simulation {
         }
     }
 
+    /// Whether a fault has damaged a replica's batches from one of the `offsets` on.
+    pub(crate) fn was_damaged(
+        &self,
+        id: BrokerId,
+        partition: PartitionId,
+        offsets: Range<Offset>,
+    ) -> bool {
+        self.faults.log_damage.iter().any(|damage| {
+            (damage.node, damage.partition) == (id.0 as NodeId, partition)
+                && !damage.offsets.is_empty()
+                && offsets.contains(&Offset(damage.offsets.start))
+        })
+    }
+
     /// Describes a damaged replica that has not healed yet.
     pub(crate) fn remaining_damage(&self) -> Option<String> {
         self.faults.log_damage.iter().find_map(|damage| {
