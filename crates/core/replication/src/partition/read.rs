@@ -117,6 +117,10 @@ impl LockedPartition<'_> {
         self.partition.check_readable(state, read.leader_epoch, read.leader_only)?;
         let mut offsets = state.offsets();
         if !read.isolation.is_for_broker() {
+            // OFFSET_OUT_OF_RANGE from an incomplete new copy would reset the position of a former leader's consumers.
+            if state.log.has_replaced_segments() && !state.is_in_sync && !state.is_leader {
+                return Err(PartitionError::NotLeader);
+            }
             let start = state.log.consumer_start();
             if start < offsets.log_start {
                 tracing::debug!("consumers see log start offset {start} until a repair ends");

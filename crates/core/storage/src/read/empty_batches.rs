@@ -19,6 +19,7 @@ use crate::error::{Context, ReadError, StorageError};
 use crate::location::ext;
 use crate::scan::{Entry, SEEK_CHUNK, Scanner, Step};
 use crate::segment::Segment;
+use crate::verify::{Readable, Want};
 
 /// The largest batch, stored or decompressed, whose records a read examines. It holds the partition lock meanwhile.
 const EXAMINED_BYTES_MAX: u32 = 2 << 20;
@@ -111,7 +112,8 @@ impl LogReader<'_> {
     /// one in the last batch.
     fn skip_empty_batches(&self, from: Offset, bound: Offset) -> Result<Offset, StorageError> {
         let mut found = from;
-        for segment in self.log.segments.iter().skip(self.log.segment_at(from)) {
+        for (at, segment) in self.log.segments.iter().enumerate().skip(self.log.segment_at(from)) {
+            let mut verified_end = self.verify_skipped(at, from.max(segment.base), bound)?;
             let Some((start, _)) = segment.find(self.loc, from)? else { continue };
             let file = segment.file(self.loc)?;
             let mut scanner = Scanner::new(file.as_ref(), start, segment.size, SEEK_CHUNK);
@@ -141,9 +143,31 @@ impl LogReader<'_> {
                     return Ok(found);
                 }
                 next = entry.next_offset();
+                if next >= verified_end {
+                    verified_end = self.verify_skipped(at, next, bound)?;
+                }
             }
         }
         Ok(found)
+    }
+
+    /// Verifies the batches of segment `at` from the offset `from` on, so that no lost ones are skipped together with the
+    /// empty ones. Returns the offset up to which they are verified.
+    fn verify_skipped(
+        &self,
+        at: usize,
+        from: Offset,
+        bound: Offset,
+    ) -> Result<Offset, StorageError> {
+        let end = self.log.extent(at)?.end.min(bound);
+        if from >= end {
+            return Ok(end);
+        }
+        let want = Want { from, bytes: SEEK_CHUNK as u32, upper_bound: bound, is_committed: false };
+        Ok(match self.readable(at, want)? {
+            Readable::Only(span) => span.offsets.end,
+            Readable::All | Readable::Nothing => end,
+        })
     }
 
     /// Removes the empty batches between the slice's first batch and its last.

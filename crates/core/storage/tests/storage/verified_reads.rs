@@ -144,3 +144,19 @@ fn the_checks_of_a_replay_read_long_overlapping_transactions_about_twice() {
         );
     }
 }
+
+#[test]
+fn a_consumer_skips_no_lost_segment_together_with_an_empty_batch() {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    disk.put(segment_path(0), &ottla_protocol::records::placeholder_for(Offset(0), 0, EPOCH));
+    disk.put(segment_path(1), &placed(1, "lost"));
+    disk.put(segment_path(2), &placed(2, "later"));
+    open(&disk, &small_compacted(), unclean(Offset(0))).unwrap().0.close(at(0)).unwrap();
+    disk.put(segment_path(1), &[]);
+    let mut log = reopen(&disk);
+    log.restore_gapless_from(Offset(0));
+    let reader = log.reader().verifying(Audience::Uncommitted);
+    let read = reader.read_for_consumer(Offset(0), 1 << 20, Offset(3), true);
+    let Err(ReadError::Storage(StorageError::Damaged(damage))) = read else { panic!("no damage") };
+    assert_eq!(damage.offset, Offset(1));
+}

@@ -38,7 +38,9 @@ impl Simulation {
         let suffix = *self.rng.pick(&[".log", ".log", ".checkpoint"]);
         let mut paths = files(suffix);
         paths.retain(|path| disk.get(path).is_some_and(|bytes| !bytes.is_empty()));
-        if paths.is_empty() || files(EVIDENCE).is_empty() {
+        if paths.is_empty()
+            || !files(EVIDENCE).iter().filter_map(|it| disk.get(it)).any(|it| is_evidence(&it))
+        {
             return;
         }
         let path = self.rng.pick(&paths).clone();
@@ -77,4 +79,12 @@ impl Simulation {
             && self.clients.has_workload
             && others.all(|other| self.machines[other].process.is_some())
     }
+}
+
+/// Whether the content of that file has a position and its checksum. A power failure may leave it torn.
+fn is_evidence(content: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(content);
+    let Some((fields, checksum)) = text.rsplit_once(' ') else { return false };
+    let end = fields.split(' ').next().and_then(|end| end.parse::<i64>().ok());
+    end > Some(0) && checksum == format!("{:08x}\n", ottla_protocol::crc32c(fields.as_bytes()))
 }
