@@ -76,8 +76,10 @@ impl Log {
     /// An I/O error.
     pub fn examine(&self, offset: Offset) -> Result<Option<RangeCheck>, StorageError> {
         // Damage among the deleted batches of a segment stops compaction too.
-        let first = self.segments.first().filter(|_| !self.is_tiered()).map(|segment| segment.base);
-        let from = offset.max(first.unwrap_or_else(|| self.local_log_start_offset()));
+        let first = self.segments.first().map_or(self.log_start, |segment| segment.base);
+        let is_start_in_doubt = self.released_end() < self.log_start;
+        let from =
+            offset.max(if is_start_in_doubt { self.local_log_start_offset() } else { first });
         let at = self.segment_at(from);
         let Some(segment) = self.segments.get(at).filter(|_| from < self.next_offset) else {
             return Ok(None);

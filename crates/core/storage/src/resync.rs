@@ -39,7 +39,8 @@ pub(crate) fn resume_after(
     file_size: u32,
     end: Offset,
 ) -> io::Result<Option<Place>> {
-    let offsets = damage.offset..end;
+    // The damage includes its first offset. A batch that claims it has a corrupt base offset, such as a zeroed one.
+    let offsets = damage.offset.plus(1)..end;
     // A record's value may look like a batch, so search the damaged batch itself only if its length leads nowhere.
     let mut scanner = Scanner::new(file, damage.position, file_size, SEEK_CHUNK);
     if let Step::Entry { .. } = scanner.step()? {

@@ -36,6 +36,9 @@ pub enum Coordinator {
     Transaction = 1,
 }
 
+/// How long a command waits for [`Target::overridden`].
+const OVERRIDDEN_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The bootstrap servers, and the settings for connecting to them.
 #[derive(Debug, Clone)]
 pub struct Target {
@@ -47,6 +50,8 @@ pub struct Target {
     pub access: Arc<Access>,
     /// Whether the bootstrap servers are controllers (KIP-919).
     pub are_controllers: bool,
+    /// The bootstrap servers of a file that a flag names, if `OTTLA_BROKERS` overrides them. Both must be of one cluster.
+    pub overridden: Vec<Address>,
 }
 
 impl Target {
@@ -57,7 +62,13 @@ impl Target {
         if brokers.is_empty() {
             return Err("no bootstrap server given: expected HOST:PORT".to_owned());
         }
-        Ok(Self { brokers, timeout, access: Arc::default(), are_controllers: false })
+        Ok(Self {
+            brokers,
+            timeout,
+            access: Arc::default(),
+            are_controllers: false,
+            overridden: Vec::new(),
+        })
     }
 
     /// Replaces the TLS and SASL settings.
@@ -86,7 +97,33 @@ pub struct Cluster {
 
 impl Cluster {
     /// Connects to the first bootstrap server that responds, and discovers the other nodes.
-    pub async fn connect(target: Target) -> Outcome<Self> {
+    pub async fn connect(mut target: Target) -> Outcome<Self> {
+        let overridden = std::mem::take(&mut target.overridden);
+        let cluster = Self::bootstrap(target).await?;
+        if !overridden.is_empty() {
+            cluster.check_same_cluster(overridden).await?;
+        }
+        Ok(cluster)
+    }
+
+    /// Fails if `servers` report another cluster id. They may be unreachable, as from inside a container.
+    async fn check_same_cluster(&self, servers: Vec<Address>) -> Outcome {
+        let target = Target { brokers: servers, ..self.target.clone() };
+        let Ok(Ok(other)) = tokio::time::timeout(OVERRIDDEN_TIMEOUT, Self::bootstrap(target)).await
+        else {
+            return Ok(());
+        };
+        match (&self.id, &other.id) {
+            (Some(ours), Some(theirs)) if ours != theirs => Err(Failure::Usage(format!(
+                "OTTLA_BROKERS selects cluster {ours} at {}, but --client-config selects cluster {theirs} at {}; \
+                 unset the variable, or pass -b",
+                self.bootstrap, other.bootstrap
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    async fn bootstrap(target: Target) -> Outcome<Self> {
         let attempts =
             target.brokers.iter().map(|address| Self::connect_at(address, &target)).collect();
         let errors = match bootstrap::race(attempts).await {

@@ -13,7 +13,7 @@ static SOURCE: OnceLock<Source> = OnceLock::new();
 /// The options that select the source.
 #[derive(Debug)]
 pub struct Source {
-    /// The bootstrap servers, even if `file` has them: `--from` overrides the file.
+    /// The bootstrap servers, even if `file` has them: `OTTLA_BROKERS` would override the file.
     pub address: String,
     /// The path of the client configuration.
     pub file: Option<String>,

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytestring::ByteString;
-use ottla_config::TopicSettings;
+use ottla_config::{REMOTE_LOG_METADATA_TOPIC, TopicSettings};
 use ottla_metadata::placement::UNASSIGNED_DIRECTORY;
 use ottla_metadata::{Image, PartitionImage, TopicImage};
 use ottla_protocol::Uuid;
@@ -382,15 +382,15 @@ impl LogManager {
         let now = self.ctx.runtime.now();
         // Any other replica copies its lost end from the leader.
         let is_only_replica = state.replicas.len() == 1;
+        // Remote storage shows what this topic has lost, and its rebuild needs a readable log.
+        let is_only_copy = is_only_replica && &*topic.name != REMOTE_LOG_METADATA_TOPIC;
         OpenLog {
             recovery_point,
             log_start_offset,
             // Always recover a log that is opened after startup: a full disk may have interrupted its creation.
             clean: recovery.is_clean() && !self.ctx.is_serving(),
             has_own_rolls: recovery.has_own_rolls(&topic.name, index),
-            keeps_lost_end: is_only_replica
-                && has_topic_id
-                && recovery.has_verified_recovery_points,
+            keeps_lost_end: is_only_copy && has_topic_id && recovery.has_verified_recovery_points,
             leader_epoch: Some(state.leader_epoch),
             suspends_expiry: self.ctx.cache.clock().suspends_expiry(now),
             now,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::{Range, RangeInclusive};
+use std::path::PathBuf;
 
 use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::records::BATCH_HEADER_LEN;
@@ -135,6 +136,9 @@ impl Survey {
             latest_epoch: LeaderEpoch::NONE,
             evidence,
         };
+        if survey.files.segments.is_empty() && evidence.recovery_point > Some(Offset::ZERO) {
+            return Err(lost_end(loc.dir.to_path_buf(), Offset::ZERO));
+        }
         survey.begin_open_transactions(loc)?;
         let mut segments = survey.files.segments.clone().into_iter().peekable();
         while let Some((base, size)) = segments.next() {
@@ -178,6 +182,9 @@ impl Survey {
             }
             let file_end = Place { position: extent.size, offset: extent.end };
             let Some(mut cause) = fault else {
+                if extent.is_active && self.evidence.recovery_point.is_some() {
+                    return Err(lost_end(path, start.offset));
+                }
                 if self.is_proven_gap(loc, &cursor)? {
                     let cause = "the records are missing".to_owned();
                     self.add_loss(self.loss(loc, extent, &(start..file_end), cause));
@@ -382,4 +389,12 @@ fn has_only_zeros(file: &dyn DiskFile, positions: Range<u32>) -> io::Result<bool
         }
     }
     Ok(true)
+}
+
+/// The error for a log that ends below its recovery point. Only the broker knows whether it can copy the rest again.
+fn lost_end(path: PathBuf, end: Offset) -> StorageError {
+    let what = format!(
+        "the synced records from offset {end} on are missing; start and stop the broker, and run this command again"
+    );
+    StorageError::Corrupt { path, what }
 }

@@ -120,7 +120,7 @@ impl Log {
         self.trusted.unreplayed_from.is_some()
     }
 
-    fn mark_unreplayed(&mut self, from: Offset) -> Result<(), StorageError> {
+    pub(super) fn mark_unreplayed(&mut self, from: Offset) -> Result<(), StorageError> {
         if self.loc.policy.is_none() || self.trusted.unreplayed_from.is_some_and(|it| it <= from) {
             return Ok(());
         }

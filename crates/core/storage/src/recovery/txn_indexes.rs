@@ -14,7 +14,7 @@ use crate::flush::replace;
 use crate::location::ext;
 use crate::log::Log;
 use crate::producers::Producers;
-use crate::scan::{SCAN_CHUNK, Scanner, Step};
+use crate::scan::{HEADERS_ONLY, SCAN_CHUNK, Scanner, Step};
 use crate::segment::Segment;
 use crate::txn_index::{AbortedTxn, ENTRY_LEN};
 
@@ -44,9 +44,35 @@ impl Log {
             if !is_lost {
                 continue;
             }
+            // The new index may lack an abort, which a discard must not take for a commit.
+            if self.may_hide_marker(at, options.recovery_point)? {
+                self.mark_unreplayed(base)?;
+            }
             self.rebuild_txn_index(at, &mut replay, found.txn_index.is_some())?;
         }
         Ok(())
+    }
+
+    /// Whether segment `at` has corrupt bytes below the offset `end` that may have been a marker.
+    fn may_hide_marker(&self, at: usize, end: Offset) -> Result<bool, StorageError> {
+        let Some(segment) = self.segments.get(at) else { return Ok(false) };
+        let (file, path) = (segment.file(&self.loc)?, self.loc.path(segment.base, ext::LOG));
+        let mut scanner = Scanner::new(file.as_ref(), 0, segment.size, SCAN_CHUNK);
+        let mut next = segment.base;
+        while next < end {
+            let (position, entry) = match scanner.step_headers().context("read", &path)? {
+                Step::Entry { position, entry } => (position, entry),
+                Step::End => break,
+                Step::Invalid(_) => return Ok(true),
+            };
+            if entry.size <= HEADERS_ONLY
+                && scanner.verify(position, &entry).context("read", &path)?.is_err()
+            {
+                return Ok(true);
+            }
+            next = entry.next_offset();
+        }
+        Ok(false)
     }
 
     /// Replaces the transaction index of segment `at`. It continues `replay`, unless a later producer snapshot exists.

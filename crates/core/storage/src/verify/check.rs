@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ottla_protocol::ids::Offset;
 
-use super::{Aborts, Cursor, Extent, LogVersion, Readable, Span, Transactions};
+use super::{Aborts, Cursor, DamageKind, Extent, LogVersion, Readable, Span, Transactions};
 use crate::cold::ColdRead;
 use crate::disk::{DiskFile, OpenMode};
 use crate::epochs::EpochCache;
@@ -192,7 +192,9 @@ impl RangeCheck {
             }
             let is_suspect = self.suspects_gaps || cursor.extent.is_gapless;
             if is_suspect && cursor.extent.suspects_gap_from(cursor.expected) {
-                return Err(cursor.gap(&self.loc, super::DamageKind::Gap));
+                let kind =
+                    if cursor.extent.is_gapless { DamageKind::Missing } else { DamageKind::Gap };
+                return Err(cursor.gap(&self.loc, kind));
             }
             *cursor = Cursor::at_start(*extent);
             walk.want.bytes = 0;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_protocol::ids::Offset;
 use ottla_storage::discard::{Discard, Evidence};
-use ottla_storage::{Disk, LocalRetention, OpenLog};
+use ottla_storage::{Disk, LocalRetention, OpenLog, Plan};
 use ottla_testkit::{MemDisk, WithTopic};
 
 use crate::common::*;
@@ -152,4 +152,54 @@ fn crash_recovery_does_not_adopt_an_unsynced_leader_epoch_that_the_metadata_lack
     let options = OpenLog { leader_epoch: Some(EPOCH), ..unclean(Offset(3)) };
     let log = open_verifying(&disk, one_segment(), options);
     assert_eq!((log.latest_epoch(), log.log_end_offset()), (Some(EPOCH), Offset(9)));
+}
+
+#[test]
+fn a_batch_with_a_zeroed_base_offset_does_not_end_the_damage() {
+    let (disk, mut log, _) =
+        transactions(&one_segment().with_topic(|it| it.index_interval_bytes = 1));
+    flush(&mut log);
+    let original = disk.get(segment_path(0)).unwrap();
+    let before_marker: usize = raw_from(&log, Offset(0)).iter().take(3).map(|it| it.len()).sum();
+    drop(log);
+    change_batch(&disk, 0, |bytes| bytes[70..before_marker + 8].fill(0));
+    let settings = one_segment().with_topic(|it| it.index_interval_bytes = 1);
+    let mut log = open_verifying(&disk, settings, unclean(Offset(9)));
+    let mut from = Offset(0);
+    while let Some(site) =
+        log.examine(from).unwrap().and_then(|it| log.damage_site(it.run()).unwrap())
+    {
+        let plan = site.plan(&original[site.damage.position as usize..], Offset(9)).unwrap();
+        let Plan::Apply(patch) = plan else { panic!("{plan:?}") };
+        log.apply_patch(&site, &patch, at(0)).unwrap();
+        from = patch.end();
+    }
+    assert!(disk.get(segment_path(0)).unwrap() == original);
+}
+
+#[test]
+fn a_discard_does_not_trust_an_index_that_was_rebuilt_from_a_corrupt_marker() {
+    let (disk, mut log, _) = transactions(&one_segment());
+    log.close(at(0)).unwrap();
+    change_batch(&disk, 5, |marker| marker[69] ^= 1);
+    for index in [".index", ".timeindex", ".txnindex"] {
+        disk.remove_file(Path::new(&segment_path(0).replace(".log", index))).unwrap();
+    }
+    let options = OpenLog { recovery_point: Offset(9), ..clean() };
+    open_verifying(&disk, one_segment(), options).close(at(0)).unwrap();
+    let evidence = Evidence { recovery_point: Some(Offset(9)), gapless_from: None };
+    Discard::plan(Arc::new(disk.clone()), Path::new(DIR), evidence).unwrap().execute().unwrap();
+    let mut log = open_verifying(&disk, one_segment(), options);
+    log.on_high_watermark(Offset(9));
+    assert_eq!(offsets(&log), [0, 1, 6, 7]);
+}
+
+#[test]
+fn a_discard_does_not_call_a_log_intact_that_ends_below_its_recovery_point() {
+    let (disk, mut log, _) = transactions(&one_segment());
+    log.close(at(0)).unwrap();
+    disk.put(segment_path(0), &[]);
+    let evidence = Evidence { recovery_point: Some(Offset(9)), gapless_from: None };
+    let error = Discard::plan(Arc::new(disk), Path::new(DIR), evidence).err().unwrap();
+    assert!(error.to_string().contains("start and stop the broker"), "{error}");
 }

@@ -151,6 +151,7 @@ impl Context<'_> {
             timeout: TIMEOUT,
             access: access.into(),
             are_controllers: false,
+            overridden: Vec::new(),
         };
         Ok(Kafka::connect(target).await?)
     }

@@ -32,12 +32,8 @@ fn flags_override_variables_which_override_the_default_profile() {
     // These security settings fail with exit code 1 wherever they are applied.
     ok(&home, &format!("profile create secured -b {live} --set security.protocol=SASL_PLAINTEXT"));
     ok(&home, "profile use secured");
-    std::fs::write(home.join("own"), format!("bootstrap.servers={live}\n")).unwrap();
-    std::fs::write(home.join("bare"), "client.id=bare\n").unwrap();
     for (line, code) in [
         ("topic list", 1),
-        ("OTTLA_BROKERS=DEAD -C own topic list", 0),
-        ("OTTLA_BROKERS=LIVE -C bare topic list", 0),
         ("topic list -b LIVE", 0),
         ("OTTLA_BROKERS=LIVE topic list", 0),
         ("OTTLA_PROFILE=live topic list", 0),

@@ -75,6 +75,8 @@ pub(crate) struct Selection {
     /// The profile that the file belongs to.
     profile: Option<String>,
     is_profile_flag: bool,
+    /// Whether `address` comes from the environment, although a flag names `file`.
+    is_variable_beside_file: bool,
     /// The option that names `file`, if that is not the global one.
     pub(crate) file_option: Option<&'static str>,
 }
@@ -111,17 +113,15 @@ impl ClientArgs {
         }
         let file = self.client_config.as_ref().filter(|file| !file.value.is_empty());
         let name = self.profile_name(address, file)?;
-        let is_in_effect = |given: &&Given| {
-            given.is_flag || (name.is_none() && !file.is_some_and(Given::is_flag_with_servers))
-        };
         Ok(Selection {
-            address: address.filter(is_in_effect).map(Given::text),
+            address: address.filter(|given| given.is_flag || name.is_none()).map(Given::text),
             file: match &name {
                 Some(name) => Some(Profiles::of_user()?.find(name)?),
                 None => file.map(|file| PathBuf::from(&file.value)),
             },
             profile: name,
             is_profile_flag: is_flag(self.profile.as_ref()),
+            is_variable_beside_file: address.is_some_and(|given| !given.is_flag) && is_flag(file),
             file_option: None,
         })
     }
@@ -246,7 +246,13 @@ impl Selection {
         }
         let brokers = self.address.as_deref().or(bootstrap_servers(settings));
         let brokers = self.or_local(brokers, "bootstrap.servers", "localhost:9092")?;
-        let target = Target::parse(brokers, timeout).map_err(Failure::Usage)?;
+        let mut target = Target::parse(brokers, timeout).map_err(Failure::Usage)?;
+        if self.is_variable_beside_file
+            && let Some(own) = bootstrap_servers(settings).filter(|own| *own != brokers)
+        {
+            target.overridden =
+                Target::parse(own, timeout).map(|it| it.brokers).unwrap_or_default();
+        }
         if self.file_option.is_none() {
             let mut options = vec![("--bootstrap-server", brokers.to_owned())];
             options
@@ -302,14 +308,6 @@ impl Selection {
 }
 
 impl Given {
-    /// Whether a flag names a file with its own bootstrap servers. A pipe cannot be read twice, so it does not count.
-    fn is_flag_with_servers(&self) -> bool {
-        let path = Path::new(&self.value);
-        self.is_flag
-            && path.is_file()
-            && Properties::read(path).is_ok_and(|settings| bootstrap_servers(&settings).is_some())
-    }
-
     fn text(&self) -> String {
         self.value.to_string_lossy().into_owned()
     }

@@ -61,7 +61,7 @@ async fn of_topic(cluster: &Cluster, topic: &str, ops: &[AlterConfigOp]) -> Vec<
         let is_tiered =
             value_of(&settings, TIERING).is_some_and(|it| it.eq_ignore_ascii_case("true"));
         end_of_tiering = end_of_tiering.filter(|_| is_tiered);
-        read_topic_values(cluster, &settings, &mut steps).await;
+        read_topic_values(cluster, topic, &settings, &mut steps).await;
     }
     steps.retain(Step::may_keep_less);
     if (steps.is_empty() && end_of_tiering.is_none()) || !cluster.may_have_records(topic).await {
@@ -91,7 +91,12 @@ fn end_of_tiering(op: &AlterConfigOp) -> Option<Loss> {
 }
 
 /// Completes the steps from a topic's settings, and drops those without effect.
-async fn read_topic_values(cluster: &Cluster, settings: &[ConfigEntry], steps: &mut Vec<Step>) {
+async fn read_topic_values(
+    cluster: &Cluster,
+    topic: &str,
+    settings: &[ConfigEntry],
+    steps: &mut Vec<Step>,
+) {
     let is_set = |key| settings.iter().any(|it| it.name == key && it.is_set(ConfigType::Topic));
     steps.retain(|step| step.is_explicit || is_set(step.key));
     let new_policy = steps.iter().find(|step| step.key == POLICY).map(|step| step.new.clone());
@@ -100,6 +105,10 @@ async fn read_topic_values(cluster: &Cluster, settings: &[ConfigEntry], steps: &
     let mut brokers = Vec::new();
     if steps.iter().any(|step| !step.is_explicit || !is_set(step.key)) {
         brokers = cluster.readable_broker_settings().await;
+        let found = look_up(cluster.fork().topic_without_waiting(topic)).await;
+        if found.is_none_or(|topic| lacks_replica(cluster, &brokers, &[topic])) {
+            brokers.push(Vec::new());
+        }
     }
     for step in steps {
         step.old = value_of(settings, step.key).map(str::to_owned);
@@ -113,6 +122,17 @@ async fn read_topic_values(cluster: &Cluster, settings: &[ConfigEntry], steps: &
             step.old = known.max_by_key(|old| harm(step.key, Some(old), step.new.as_ref()));
         }
     }
+}
+
+/// Whether `brokers` may lack the settings of a broker with a replica of `topics`. The values that it supplies are unknown.
+fn lacks_replica(
+    cluster: &Cluster,
+    brokers: &[Vec<ConfigEntry>],
+    topics: &[MetadataResponseTopic],
+) -> bool {
+    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    let mut replicas = partitions.flat_map(|partition| &partition.replica_nodes);
+    brokers.len() < cluster.nodes.len() || replicas.any(|id| !cluster.nodes.contains_key(id))
 }
 
 /// Whether `ops` may add `compact` to a topic's cleanup policy.
@@ -143,7 +163,12 @@ async fn of_brokers(
         Err(_) => (CLUSTER_SOURCE, cluster.nodes.keys().copied().collect()),
     };
     // The permission to change these settings implies the one to read them.
-    let brokers = cluster.broker_settings(ids).await;
+    let mut brokers = cluster.broker_settings(ids).await;
+    let all = look_up(cluster.fork().all_topics()).await;
+    let inherits_from_files = source == CLUSTER_SOURCE && steps.iter().any(|it| !it.is_explicit);
+    if inherits_from_files && lacks_replica(cluster, &brokers, all.as_deref().unwrap_or_default()) {
+        brokers.push(Vec::new());
+    }
     for step in &mut steps {
         let changes = brokers.iter().map(|broker| {
             let new = step.new.clone().or_else(|| inherited(broker, step.key, source));
@@ -158,7 +183,6 @@ async fn of_brokers(
     if steps.is_empty() {
         return Vec::new();
     }
-    let all = look_up(cluster.fork().all_topics()).await;
     let is_complete = match &all {
         Some(all) => !cluster.may_hide_topics(&topic_names(all)).await,
         None => false,
@@ -242,7 +266,7 @@ impl Step {
         let kind = |named| if is_explicit { named } else { LossKind::Unnamed };
         let (Some(old), Some(new)) = (old, new) else {
             let message = format!(
-                "the new {name} may delete existing records; finding that out needs a running broker, \
+                "the new {name} may delete existing records; finding that out needs the brokers of all replicas, \
                  DescribeConfigs on the topic, and Describe and DescribeConfigs on the cluster"
             );
             return Loss { message, kind: kind(LossKind::Due), replaced: None };

@@ -356,7 +356,7 @@ fn the_loss_in_topics_that_acls_hide_is_unknown() {
 
 #[test]
 fn one_brokers_override_hides_no_loss_on_another() {
-    let nodes = Nodes::start("overrides", &[("broker,controller", ""), ("broker", "")], "");
+    let mut nodes = Nodes::start("overrides", &[("broker,controller", ""), ("broker", "")], "");
     nodes.ok("config set broker default log.retention.ms=30d");
     for line in ["topic create own -p 2 -r 1 -c retention.ms=90d", "topic create other -p 2 -r 1"] {
         nodes.ok(line);
@@ -379,4 +379,10 @@ fn one_brokers_override_hides_no_loss_on_another() {
         nodes.ok(&format!("config unset broker {id} log.retention.ms --allow-loss"));
         until("the default", || !nodes.ok(&get).contains("34560000000"));
     }
+    nodes.ok("config set topic own retention.ms=1d");
+    nodes.ok("config unset topic own retention.ms --dry-run");
+    nodes.kill(2);
+    let unknown = nodes.exits(1, "config unset topic own retention.ms");
+    assert!(unknown.contains("needs the brokers of all replicas"), "{unknown}");
+    nodes.ok("config unset topic own retention.ms --allow-loss");
 }

@@ -53,7 +53,8 @@ fn a_profile_never_gets_the_registry_of_another_cluster() {
         .unwrap();
     let with_file = format!("-C {} schema get orders-value", file.display());
     for (variable, line, code, want) in [
-        (&foreign, with_file.as_str(), 0, "cents"),
+        (&foreign, with_file.as_str(), 1, "belongs to cluster"),
+        (&own, with_file.as_str(), 0, "cents"),
         (&foreign, "--profile full schema get orders-value", 0, "cents"),
         (&foreign, "schema get orders-value --profile full", 0, "cents"),
         (&foreign, "--profile full topic consume orders --decode", 0, "cents"),
@@ -92,5 +93,24 @@ fn a_plain_value_for_a_topic_with_a_schema_needs_an_option() {
     ] {
         let done = topic(line, input);
         assert_eq!((done.code, done.err.as_str()), (0, ""), "{line}");
+    }
+}
+
+#[test]
+fn a_variable_overrides_the_servers_of_a_named_file_only_within_one_cluster() {
+    let home = scratch("two-selections");
+    let ports = free_ports(3);
+    let [own, foreign] = [0, 1].map(|at| start_with(home.join(at.to_string()), ports[at], &[]));
+    let file = home.join("client.properties");
+    let alias = own.address.replace("127.0.0.1", "localhost");
+    for (servers, code) in
+        [(&foreign.address, 2), (&alias, 0), (&format!("127.0.0.1:{}", ports[2]), 0)]
+    {
+        std::fs::write(&file, format!("bootstrap.servers={servers}\n")).unwrap();
+        let mut command = Command::new(OTTLA);
+        command.env_clear().env("OTTLA_BROKERS", &own.address).arg("-C").arg(&file);
+        command.args(["topic", "list"]);
+        let done = run_command(command, b"");
+        assert_eq!(done.code, code, "{servers}: {}", done.err);
     }
 }

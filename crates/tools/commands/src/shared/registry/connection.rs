@@ -85,18 +85,23 @@ impl RegistryArgs {
         Ok(client)
     }
 
-    /// The value of `--registry` or `OTTLA_REGISTRY`. The variable does not override the registry of `--profile` or `-C`.
+    /// The value of `--registry` or `OTTLA_REGISTRY`. The variable does not override the registry of `--profile`.
     fn named(&self, settings: &Properties) -> Option<&str> {
-        if self.sources.is_variable_beside_flag && settings.first(&[URL]).is_some() {
+        if self.sources.is_variable_beside_profile && settings.first(&[URL]).is_some() {
             return None;
         }
         self.registry.as_deref()
     }
 
-    /// Whether nothing ties the registry to the selected cluster. The variable may be meant for another one.
+    /// Whether nothing ties the registry to the selected cluster. The variable may be meant for another profile.
     fn is_guessed(&self, settings: &Properties) -> bool {
-        let is_named = self.registry.is_some() && !self.sources.is_variable_beside_flag;
-        !is_named && settings.first(&[URL]).is_none()
+        let is_named = self.registry.is_some() && !self.sources.is_variable_beside_profile;
+        match settings.first(&[URL]) {
+            Some(own) => {
+                self.sources.is_variable_beside_file && self.registry.as_deref() != Some(own)
+            }
+            None => !is_named,
+        }
     }
 
     /// Without `SASL_INHERIT`, the Kafka credentials go only to the bootstrap servers' hosts, and never with less protection.

@@ -1,4 +1,4 @@
-//! Finds out whether `OTTLA_REGISTRY` meets `--profile` or `--client-config`, which take precedence over the environment.
+//! Finds out whether `OTTLA_REGISTRY` meets `--profile`, which takes precedence over the environment, or `--client-config`.
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
@@ -6,8 +6,10 @@ use clap::{ArgMatches, Command};
 /// Where the registry's option came from. It adds no option, and must precede `--registry`, whose parser removes the source.
 #[derive(Debug)]
 pub(super) struct Sources {
-    /// Whether `OTTLA_REGISTRY` names the registry, while one of those flags selects the cluster.
-    pub(super) is_variable_beside_flag: bool,
+    /// Whether `OTTLA_REGISTRY` names the registry, while `--profile` selects the cluster.
+    pub(super) is_variable_beside_profile: bool,
+    /// The same, while `--client-config` does.
+    pub(super) is_variable_beside_file: bool,
 }
 
 impl clap::Args for Sources {
@@ -23,7 +25,10 @@ impl clap::Args for Sources {
 impl clap::FromArgMatches for Sources {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let is_variable = matches.value_source("registry") == Some(ValueSource::EnvVariable);
-        Ok(Self { is_variable_beside_flag: is_variable && has_client_flag(matches) })
+        Ok(Self {
+            is_variable_beside_profile: is_variable && has_flag(matches, "profile"),
+            is_variable_beside_file: is_variable && has_flag(matches, "client_config"),
+        })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -33,11 +38,9 @@ impl clap::FromArgMatches for Sources {
 }
 
 /// The innermost subcommand has a copy of each global option, even if another parser has already taken the original.
-fn has_client_flag(matches: &ArgMatches) -> bool {
+fn has_flag(matches: &ArgMatches, id: &str) -> bool {
     match matches.subcommand() {
-        Some((_, inner)) => has_client_flag(inner),
-        None => ["profile", "client_config"]
-            .iter()
-            .any(|id| matches.value_source(id) == Some(ValueSource::CommandLine)),
+        Some((_, inner)) => has_flag(inner, id),
+        None => matches.value_source(id) == Some(ValueSource::CommandLine),
     }
 }
