@@ -97,6 +97,8 @@ class Matrix:
             for history in self.histories:
                 with open(max((side.node.data / f"{history.topic}-0").glob("*.log")), "r+b") as segment:
                     segment.truncate(segment.seek(-1, 2))
+            # No recovery point covers an incomplete write.
+            (side.node.data / "recovery-point-offset-checkpoint").unlink(missing_ok=True)
             side.start()
             for history in self.histories:
                 wait_for_high_watermark(side, history.topic, history.end)
