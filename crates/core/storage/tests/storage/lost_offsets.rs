@@ -9,6 +9,7 @@ use ottla_storage::{Disk, LocalRetention, OpenLog, Plan};
 use ottla_testkit::{MemDisk, WithTopic};
 
 use crate::common::*;
+use crate::compaction::raw_from;
 use crate::damage::{change_batch, first_damage, offsets, one_segment, transactions};
 use crate::verified_reads::open_verifying;
 
