@@ -116,7 +116,7 @@ def test_a_noisy_client(shop, browser, cleanup):
 
 def test_full_disks(shop, browser):
     def advice():
-        return re.search(r"`(ottla config set topic debug-logs [^`]*)`", shop.run("ottla cluster health", status=None))
+        return re.search(r"`(ottla -C \S+ config set topic debug-logs [^`]*)`", shop.run("ottla cluster health", status=None))
 
     shop.fill_disks()
     until("orders fail", lambda: time.monotonic() - shop.acknowledged_at > 10, 120)

@@ -44,7 +44,8 @@ fn lag_behind_a_dead_node_is_named_and_fails_the_command() {
     let started = std::time::Instant::now();
     assert_eq!(parse(&nodes.ok("topic list -o json"))[0]["records"], json!(null));
     nodes.ok("topic alter orders -c retention.ms=9000000");
-    nodes.ok("config unset topic orders retention.ms");
+    // The dead broker could supply a lower retention.
+    nodes.ok("config unset topic orders retention.ms --allow-loss");
     nodes.ok("topic delete orders --dry-run");
     assert!(started.elapsed().as_secs() < 30, "a command waited for a leader");
     let all = nodes.ask("group lag --max 100 -o json");
