@@ -36,6 +36,8 @@ pub(super) struct Files {
     pub(super) snapshots: BTreeSet<Offset>,
     /// The offset from which a replay has passed damage.
     pub(super) unreplayed_from: Option<Offset>,
+    /// Whether a transaction index was rebuilt from damaged batches.
+    has_incomplete_txn_index: bool,
     has_epochs: bool,
 }
 
@@ -88,7 +90,10 @@ impl Files {
                 ext::TIME_INDEX => drop(files.time_indexes.insert(base)),
                 ext::TXN_INDEX => drop(files.txn_indexes.insert(base)),
                 ext::SNAPSHOT => drop(files.snapshots.insert(base)),
-                UNREPLAYED => files.unreplayed_from = Some(base),
+                UNREPLAYED => {
+                    files.unreplayed_from = Some(base);
+                    files.has_incomplete_txn_index = size > 0;
+                }
                 _ if kind.ends_with(".swap") => {
                     let what = "a compaction is incomplete; start and stop the broker".to_owned();
                     return Err(StorageError::Corrupt { path: loc.dir.join(&entry.name), what });
@@ -253,7 +258,8 @@ impl Survey {
             || batch.is_some()
             || loss.offsets.start == last
             || self.files.last_indexed_offset(loc, extent)? == last;
-        if is_synced && ends_in_segment && self.files.has_indexes(extent.base) {
+        let has_index = self.files.has_indexes(extent.base) && !self.files.has_incomplete_txn_index;
+        if is_synced && ends_in_segment && has_index {
             Ok(LostMarkers::Indexed)
         } else {
             Ok(LostMarkers::Unindexed)

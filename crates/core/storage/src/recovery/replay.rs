@@ -1,7 +1,8 @@
 //! Rebuilds the producer state from a snapshot and the batches after it, like Kafka's `UnifiedLog.rebuildProducerState`.
 //!
-//! A replay passes damage, so its result may lack a marker or a sequence, and so may all later snapshots. An empty file
-//! records where that replay began, and each repair repeats it from there.
+//! A replay passes damage, so its result may lack a marker or a sequence, and so may all later snapshots. A file's name
+//! records where that replay began, and each repair repeats it from there. The file is empty, unless a transaction index
+//! was rebuilt from the damaged batches too.
 
 use std::io;
 
@@ -10,6 +11,7 @@ use ottla_protocol::ids::Offset;
 use super::txn_indexes::Replay;
 use crate::disk::OpenMode;
 use crate::error::{Context, StorageError};
+use crate::flush::replace;
 use crate::location::ext;
 use crate::log::Log;
 use crate::producers::{Producers, TxnEnd};
@@ -120,12 +122,28 @@ impl Log {
         self.trusted.unreplayed_from.is_some()
     }
 
-    pub(super) fn mark_unreplayed(&mut self, from: Offset) -> Result<(), StorageError> {
+    /// Records that the transaction index of the segment at `base` is rebuilt from damaged batches, and may lack an abort.
+    pub(super) fn mark_incomplete_txn_index(&mut self, base: Offset) -> Result<(), StorageError> {
+        self.mark_unreplayed(base)?;
+        let Some(from) = self.trusted.unreplayed_from else { return Ok(()) };
+        let path = self.loc.path(from, UNREPLAYED);
+        match replace(self.loc.disk.as_ref(), &path, b"txnindex\n").context("write", &path) {
+            // A full disk must not keep the log from opening.
+            Err(error) if error.is_fatal() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    fn mark_unreplayed(&mut self, from: Offset) -> Result<(), StorageError> {
         if self.loc.policy.is_none() || self.trusted.unreplayed_from.is_some_and(|it| it <= from) {
             return Ok(());
         }
         if let Some(later) = self.trusted.unreplayed_from.replace(from) {
-            self.loc.remove(&self.loc.path(later, UNREPLAYED))?;
+            let path = self.loc.path(later, UNREPLAYED);
+            // A full disk may have prevented that file.
+            if self.loc.disk.exists(&path).context("stat", &path)? {
+                self.loc.rename(&path, &self.loc.path(from, UNREPLAYED))?;
+            }
         }
         self.unsynced.dir_entries.change();
         match self.loc.open(&self.loc.path(from, UNREPLAYED), OpenMode::Create) {

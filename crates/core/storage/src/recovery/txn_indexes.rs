@@ -46,7 +46,7 @@ impl Log {
             }
             // The new index may lack an abort, which a discard must not take for a commit.
             if self.may_hide_marker(at, options.recovery_point)? {
-                self.mark_unreplayed(base)?;
+                self.mark_incomplete_txn_index(base)?;
             }
             self.rebuild_txn_index(at, &mut replay, found.txn_index.is_some())?;
         }
