@@ -290,6 +290,33 @@ def test_the_only_replica_copies_a_corrupt_segment_and_reports_it() -> None:
         topic.verify(start=3)
 
 
+def test_the_only_replica_repairs_a_local_segment_from_remote_storage() -> None:
+    with running("repair-from-remote") as site:
+        topic = site.topic("events", {"local.retention.bytes": -2})
+        topic.write(6)
+        until("two copies", lambda: len(topic.objects(site.store, "manifest")) >= 2)
+        site.await_tasks()
+        with site.stopped() as node:
+            first, second = sorted(node.data.glob("events-0/*.log"))[:2]
+            originals = first.read_bytes(), second.read_bytes()
+            flip_bit(first, RECORD_BYTES // 2)
+            second.write_bytes(b"")
+        site.await_tasks()
+        topic.verify(seconds=30)
+        assert (first.read_bytes(), second.read_bytes()) == originals, "the local segments"
+
+
+def test_the_only_replica_reuses_no_offset_of_a_lost_end() -> None:
+    with running("lost-end") as site:
+        topic = site.tiered("events")
+        end = topic.offset(LATEST)
+        with site.stopped() as node:
+            active = max(node.data.glob("events-0/*.log"))
+            os.truncate(active, active.stat().st_size - 1)
+        assert topic.offset(LATEST) == end, "the log end offset"
+        site.expect_issue("corrupt-batch")
+
+
 def test_only_the_total_retention_deletes_during_an_outage() -> None:
     with running("outage") as site:
         limit = 8 * RECORD_BYTES

@@ -29,11 +29,15 @@ pub const OWN_ROLLS: &str = "ottla:own-rolls";
 /// gone once Kafka or an earlier release has written the file.
 const CHECKSUM_PREFIX: &str = "ottla:crc:";
 
-/// The topic of the entry in [`RECOVERY_POINT`] that holds the checksum of all other entries.
+/// The topic of the entry that holds the checksum of all other entries, in the files that have one.
 const FILE_CHECKSUM: &str = "ottla:crc";
+/// A wrong entry in these files would prove a loss, expose uncommitted records, or make compaction revive deleted keys.
+const WITH_FILE_CHECKSUM: [&str; 3] = [RECOVERY_POINT, HIGH_WATERMARK, CLEANER];
 
 /// The prefix of the topic in an entry of [`RECOVERY_POINT`] that holds a log's [`gapless_from`](crate::Log::gapless_from).
 pub const GAPLESS_PREFIX: &str = "ottla:gapless:";
+/// The prefix of the topic in an entry of [`RECOVERY_POINT`] that repeats an entry of [`LOG_START`], a few seconds later.
+pub const LOG_START_PREFIX: &str = "ottla:start:";
 
 /// Offsets by topic and partition.
 pub type Offsets = BTreeMap<(String, PartitionIndex), Offset>;
@@ -50,6 +54,8 @@ pub struct Checkpoint {
     pub corrupt: Offsets,
     /// The entries with the [`GAPLESS_PREFIX`], by their topics' names, if the file is verified. They are not among `offsets`.
     pub gapless: Offsets,
+    /// Likewise, the entries with the [`LOG_START_PREFIX`].
+    pub log_starts: Offsets,
     /// Whether the file has a correct checksum of all its entries, so that this release was the last to write it.
     pub is_verified: bool,
 }
@@ -94,7 +100,7 @@ pub fn read(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Checkpoint, DirsE
     let path = dir.join(name);
     let parsed = match files::read_text(disk, &path) {
         Ok(None) => return Ok(Checkpoint::default()),
-        Ok(Some(text)) => parse(&text).map(verify).map_err(|error| error.to_string()),
+        Ok(Some(text)) => parse(&text).map_err(|it| it.to_string()).and_then(|it| verify(name, it)),
         Err(DirsError::Malformed { what, .. }) => Err(what),
         Err(error) => return Err(error),
     };
@@ -115,8 +121,7 @@ pub fn write<'a>(
     offsets: impl IntoIterator<Item = (&'a str, PartitionIndex, Offset)>,
 ) -> Result<(), DirsError> {
     let mut entries = Vec::from_iter(offsets);
-    // A recovery point proves that records were lost.
-    if name == RECOVERY_POINT {
+    if WITH_FILE_CHECKSUM.contains(&name) && !entries.is_empty() {
         entries.push((FILE_CHECKSUM, PartitionIndex(0), file_checksum(entries.iter().copied())));
     }
     // A wrong log start offset would delete records, on the followers too.
@@ -131,24 +136,28 @@ pub fn write<'a>(
 }
 
 /// Compares the entries with their checksums, if the file has any.
-fn verify(mut entries: Offsets) -> Checkpoint {
+fn verify(name: &str, mut entries: Offsets) -> Result<Checkpoint, String> {
     let stored = entries.remove(&(FILE_CHECKSUM.to_owned(), PartitionIndex(0)));
     let others = entries.iter().map(|((topic, index), offset)| (topic.as_str(), *index, *offset));
-    // The other logs still need their recovery points, so a wrong checksum only voids the evidence of losses.
-    let is_verified = stored == Some(file_checksum(others));
-    let gapless = entries.extract_if(.., |(topic, _), _| topic.starts_with(GAPLESS_PREFIX));
-    let gapless = Offsets::from_iter(
-        gapless
-            .map(|((topic, index), from)| ((topic.replacen(GAPLESS_PREFIX, "", 1), index), from)),
-    );
+    let is_verified = stored.is_some_and(|stored| stored == file_checksum(others));
+    // The other logs still need their recovery points, so there a wrong checksum only voids the evidence.
+    if stored.is_some() && !is_verified && name != RECOVERY_POINT {
+        return Err("its checksum is wrong".to_owned());
+    }
+    let mut take_evidence = |prefix: &str| {
+        let found = entries.extract_if(.., |(topic, _), _| topic.starts_with(prefix));
+        let renamed =
+            found.map(|((topic, index), at)| ((topic.replacen(prefix, "", 1), index), at));
+        Offsets::from_iter(renamed.filter(|_| is_verified))
+    };
+    let (gapless, log_starts) = (take_evidence(GAPLESS_PREFIX), take_evidence(LOG_START_PREFIX));
     let (checksums, offsets): (Offsets, Offsets) =
         entries.into_iter().partition(|((topic, _), _)| topic.starts_with(CHECKSUM_PREFIX));
     let (offsets, corrupt) = offsets.into_iter().partition(|((topic, index), offset)| {
         checksums.is_empty()
             || checksums.get(&(checksum_key(topic), *index)) == Some(&checksum(*offset))
     });
-    let gapless = if is_verified { gapless } else { Offsets::new() };
-    Checkpoint { offsets, damage: None, corrupt, gapless, is_verified }
+    Ok(Checkpoint { offsets, damage: None, corrupt, gapless, log_starts, is_verified })
 }
 
 /// Returns the checksum of the entries in the order of their names. As in [`parse`], a repeated name keeps its last offset.

@@ -5,9 +5,12 @@
 //! deletions, as values that the caller schedules.
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
+
+use crate::scan::SCAN_CHUNK;
 
 /// How a file is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -178,3 +181,19 @@ macro_rules! read_only_methods {
     };
 }
 pub(crate) use read_only_methods;
+
+/// Appends a range of `source` to `target`.
+pub(crate) fn append_range(
+    source: &dyn DiskFile,
+    range: Range<u64>,
+    target: &dyn DiskFile,
+) -> io::Result<()> {
+    for position in range.clone().step_by(SCAN_CHUNK) {
+        let mut chunk = vec![0; (range.end - position).min(SCAN_CHUNK as u64) as usize];
+        if source.read_at(&mut chunk, position)? < chunk.len() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        target.write_at(&[IoSlice::new(&chunk)], target.len()?)?;
+    }
+    Ok(())
+}

@@ -9,7 +9,7 @@ use ottla_protocol::ids::{Offset, ProducerEpoch, ProducerId};
 
 use crate::cold::ColdRead;
 use crate::unreadable::UnreadablePage;
-use crate::verify::Damage;
+use crate::verify::{Damage, DamageKind};
 
 /// A disk operation of a log failed.
 #[derive(Debug, thiserror::Error)]
@@ -127,10 +127,24 @@ impl StorageError {
         match self {
             Self::Damaged(damage) => Self::Damaged(damage.clone()),
             Self::Unreadable(page) => Self::Unreadable(page.clone()),
+            Self::TooManyFiles { action, path, source } => {
+                let source = io::Error::other(source.to_string());
+                Self::TooManyFiles { action, path: path.clone(), source }
+            }
             other => {
                 let source = io::Error::other(other.to_string());
                 Self::TooManyFiles { action: "verify", path: PathBuf::from("a segment"), source }
             }
+        }
+    }
+
+    /// Whether a file was not found. Without the partition lock, retention or compaction may have removed it.
+    #[must_use]
+    pub fn is_missing_file(&self) -> bool {
+        match self {
+            Self::Offline { source, .. } => source.kind() == io::ErrorKind::NotFound,
+            Self::Damaged(damage) => damage.kind == DamageKind::MissingFile,
+            _ => false,
         }
     }
 

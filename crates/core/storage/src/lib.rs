@@ -27,6 +27,7 @@ pub mod inspect;
 mod location;
 mod log;
 mod marker;
+mod missing_files;
 mod open_files;
 mod padding;
 mod patch;

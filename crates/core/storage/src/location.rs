@@ -194,16 +194,30 @@ impl LogLocation {
     ) -> Result<Arc<dyn DiskFile>, StorageError> {
         let own = final_path(path);
         if own == path {
-            return self.disk.open(path, mode).context("open", path);
+            return self.open_by_final_name(path, mode);
         }
         // Another thread may remove the `.swap` suffix at any time, so fall back to the final name.
         let existing = if mode == OpenMode::Create { OpenMode::ReadWrite } else { mode };
         match self.disk.open(path, existing) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                self.disk.open(own, mode).context("open", own)
+                self.open_by_final_name(own, mode)
             }
             opened => opened.context("open", path),
         }
+    }
+
+    fn open_by_final_name(
+        &self,
+        path: &Path,
+        mode: OpenMode,
+    ) -> Result<Arc<dyn DiskFile>, StorageError> {
+        let opened = self.disk.open(path, mode);
+        if opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+            && let Some(missing) = self.missing_file(path)
+        {
+            return Err(missing);
+        }
+        opened.context("open", path)
     }
 
     /// Returns the handle in `lazy`, and opens the segment file `base`.`ext` if it is closed.

@@ -77,9 +77,11 @@ impl Log {
     pub fn examine(&self, offset: Offset) -> Result<Option<RangeCheck>, StorageError> {
         // Damage among the deleted batches of a segment stops compaction too.
         let first = self.segments.first().map_or(self.log_start, |segment| segment.base);
-        let is_start_in_doubt = self.released_end() < self.log_start;
-        let from =
-            offset.max(if is_start_in_doubt { self.local_log_start_offset() } else { first });
+        let from = offset.max(if self.is_start_in_doubt() {
+            self.local_log_start_offset()
+        } else {
+            first
+        });
         let at = self.segment_at(from);
         let Some(segment) = self.segments.get(at).filter(|_| from < self.next_offset) else {
             return Ok(None);
@@ -124,7 +126,7 @@ impl Log {
             epochs: self.epochs_to_verify().clone(),
             log_start: self.log_start,
             is_dense: self.is_dense(),
-            is_start_in_doubt: self.released_end() < self.log_start,
+            is_start_in_doubt: self.is_start_in_doubt(),
             segment_bytes: self.settings.topic.segment_bytes,
             version: checked.version,
         }))
@@ -212,6 +214,11 @@ impl Log {
     pub fn correct_epochs_at(&mut self, site: &DamageSite) -> Result<(), StorageError> {
         let at = self.current_segment(&site.version, site.extent.base)?;
         self.correct_epochs(at)
+    }
+
+    /// See [`DamageSite::is_start_in_doubt`].
+    fn is_start_in_doubt(&self) -> bool {
+        self.released_end() < self.log_start
     }
 
     /// Returns the index of the segment at `base`, if the log is unchanged.

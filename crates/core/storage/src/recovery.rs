@@ -353,6 +353,7 @@ impl Log {
                 interval,
                 verify_crc: flushed_end.is_none() || self.loc.policy.is_some(),
                 batch_end: (active || durable.is_whole).then_some(end),
+                dense_from: (active && options.has_own_rolls && self.is_dense()).then_some(end),
                 durable: self.loc.policy.as_ref().map(|_| durable),
             };
             let Some(segment) = self.segments.get_mut(at) else { break };

@@ -12,6 +12,7 @@ use ottla_locks::Mutex;
 
 use crate::disk::OpenMode;
 use crate::error::{Context, StorageError};
+use crate::flush::{epoch_path, replace};
 use crate::location::LogLocation;
 
 /// A planned sequence of renames, deletions and directory syncs. The first caller of
@@ -45,6 +46,8 @@ pub(crate) enum Change {
     Remove(PathBuf),
     /// Syncs a file, if the file exists.
     Persist(PathBuf),
+    /// Writes this version and text of the leader epoch checkpoint, unless the disk is full.
+    WriteEpochs(u32, String),
     /// Syncs the directory, which makes the preceding operations durable.
     Sync,
 }
@@ -113,7 +116,7 @@ impl Plan {
     /// one.
     fn change(&self, next: &mut usize) -> Result<(), StorageError> {
         let loc = &self.loc;
-        let directory = loc.directory.lock();
+        let mut directory = loc.directory.lock();
         if !directory.is_owned {
             return Ok(());
         }
@@ -132,6 +135,17 @@ impl Plan {
                         file.sync().context("sync", path).map_err(full_is_fatal)?;
                     }
                 },
+                Change::WriteEpochs(version, _) if directory.has_later_epochs(*version) => {}
+                Change::WriteEpochs(version, text) => {
+                    let path = epoch_path(loc);
+                    match replace(loc.disk.as_ref(), &path, text.as_bytes()).context("write", &path)
+                    {
+                        Ok(()) => directory.epochs = *version,
+                        Err(error) if error.is_fatal() => return Err(error),
+                        // The deletion frees the space, and the next flush writes the file.
+                        Err(_) => {}
+                    }
+                }
                 Change::Sync => loc.sync_dir()?,
             }
             *next += 1;

@@ -29,6 +29,8 @@ pub enum ScrubStart {
     Ready(SegmentScrub),
     /// The log has no such segment, or it is active and empty.
     Gone,
+    /// The segment's file has disappeared.
+    Missing,
     /// The segment cannot be opened at the moment, for this reason.
     Unavailable(String),
 }
@@ -103,13 +105,17 @@ impl Log {
         let (Some(segment), Ok(extent)) = (self.segments.get(at), self.extent(at)) else {
             return ScrubStart::Gone;
         };
-        if extent.base != base || (extent.size == 0 && extent.is_active) {
+        if extent.base != base {
             return ScrubStart::Gone;
         }
         let file = match self.loc.open_unwatched(&self.loc.path(base, ext::LOG), OpenMode::Read) {
             Ok(file) => file,
+            Err(StorageError::Damaged(_)) => return ScrubStart::Missing,
             Err(error) => return ScrubStart::Unavailable(error.to_string()),
         };
+        if extent.size == 0 && extent.is_active {
+            return ScrubStart::Gone;
+        }
         ScrubStart::Ready(SegmentScrub {
             file,
             path: self.loc.dir.join(crate::location::file_name(base, ext::LOG)),

@@ -149,6 +149,12 @@ impl Log {
         self.tier.highest_remote
     }
 
+    /// Whether remote storage is known to have the batch at `offset`.
+    #[must_use]
+    pub fn has_remote_copy(&self, offset: Offset) -> bool {
+        self.tier.highest_remote.is_some_and(|highest| offset <= highest)
+    }
+
     /// Sets the highest offset that was uploaded to remote storage. Local retention may delete
     /// segments up to this offset. The value may decrease. Has no effect unless the log is tiered.
     pub fn set_highest_remote_offset(&mut self, offset: Offset) {

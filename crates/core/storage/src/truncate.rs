@@ -22,7 +22,6 @@ use crate::renames::{Change, NamesWork, deleted_path};
 use crate::scan::{SCAN_CHUNK, Scanner, Step};
 use crate::segment::Segment;
 use crate::txn_index;
-use crate::unreadable::UnreadablePage;
 
 /// An active segment whose records are all deleted is rolled and removed from this size on. A roll costs several fsyncs,
 /// and some consumers delete their records after every commit.
@@ -116,13 +115,8 @@ pub(crate) enum Urgency {
 /// A truncation that has begun.
 pub(crate) struct PendingTruncation {
     pub(crate) truncation: Truncation,
-    blocked_by: Option<Obstacle>,
-}
-
-/// A failure that may have interrupted the reload of the producer state.
-enum Obstacle {
-    Unreadable(UnreadablePage),
-    TooManyFiles(PathBuf),
+    /// A failed read that may have interrupted the reload of the producer state.
+    blocked_by: Option<StorageError>,
 }
 
 impl Log {
@@ -191,16 +185,14 @@ impl Log {
         if done.is_ok() {
             self.pending_truncation = None;
         }
-        if let Some(pending) = &mut self.pending_truncation {
-            match &done {
-                Err(StorageError::Unreadable(page)) => {
-                    pending.blocked_by = Some(Obstacle::Unreadable(page.clone()));
-                }
-                Err(StorageError::TooManyFiles { path, .. }) => {
-                    pending.blocked_by = Some(Obstacle::TooManyFiles(path.clone()));
-                }
-                _ => {}
-            }
+        if let Some(pending) = &mut self.pending_truncation
+            && let Err(
+                error @ (StorageError::Unreadable(_)
+                | StorageError::Damaged(_)
+                | StorageError::TooManyFiles { .. }),
+            ) = &done
+        {
+            pending.blocked_by = Some(error.repeated());
         }
         self.offline_if_fatal(done)
     }
@@ -211,15 +203,8 @@ impl Log {
     /// # Errors
     /// The error of that read, until a modification of the log has completed the truncation.
     pub fn check_producer_state(&self) -> Result<(), StorageError> {
-        match self.pending_truncation.as_ref().and_then(|pending| pending.blocked_by.as_ref()) {
-            Some(Obstacle::Unreadable(page)) => Err(StorageError::Unreadable(page.clone())),
-            Some(Obstacle::TooManyFiles(path)) => Err(StorageError::TooManyFiles {
-                action: "open",
-                path: path.clone(),
-                source: std::io::Error::other("a truncation is incomplete"),
-            }),
-            None => Ok(()),
-        }
+        let obstacle = self.pending_truncation.as_ref().and_then(|it| it.blocked_by.as_ref());
+        obstacle.map_or(Ok(()), |error| Err(error.repeated()))
     }
 
     fn try_truncate(&mut self, end: Offset) -> Result<(), StorageError> {
@@ -237,8 +222,10 @@ impl Log {
             let last_end = self.end_of_batches(segment, size)?;
             end = match (found, last_end) {
                 (Some(place), _) if place.offset <= end => place.offset,
-                // A gap in a dense log is damage, so the follower fetches those offsets again.
-                (_, Some(last_end)) if self.is_dense() => last_end.min(end),
+                // A gap may be damage, so the follower fetches those offsets again.
+                (_, Some(last_end)) if self.is_dense() || last_end >= self.log_start => {
+                    last_end.min(end)
+                }
                 _ => end,
             };
             if last_end != Some(end) {
@@ -537,16 +524,22 @@ impl Log {
             // This snapshot becomes the only record of the deleted segments' producers.
             changes.push(Change::Persist(self.loc.path(first.base, ext::SNAPSHOT)));
         }
-        if self.unsynced.dir_entries.pending() {
-            // Sync the directory first. Otherwise a crash could persist the deletion of the old
-            // segments, but lose the creation of the remaining ones.
-            changes.push(Change::Sync);
-        }
         let mut files = Vec::new();
         let deleted: Vec<Segment> = self.segments.drain(..count).collect();
         let first = self.segments.first().map_or(self.next_offset, |segment| segment.base);
         if !self.is_tiered() {
             self.increase_log_start_offset(first);
+        }
+        // After a crash, leader epochs that begin before the first segment would pass for the evidence of a lost one.
+        let writes_epochs = self.infers_lost_first_segment() && self.unsynced.epochs.pending();
+        if writes_epochs {
+            self.unsynced.epochs.change();
+            changes.push(Change::WriteEpochs(self.unsynced.epochs.made, self.epochs.to_text()));
+        }
+        if writes_epochs || self.unsynced.dir_entries.pending() {
+            // Sync the directory first. Otherwise a crash could persist the deletion of the old
+            // segments, but lose the creation of the remaining ones.
+            changes.push(Change::Sync);
         }
         for (at, segment) in deleted.iter().enumerate() {
             let next = deleted.get(at + 1).map_or(first, |next| next.base);

@@ -69,6 +69,8 @@ pub enum DamageKind {
     Batch,
     /// A segment lacks records that an index lists.
     Missing,
+    /// A file has disappeared while the log was open; see [`Log::restore_missing_files`](crate::Log::restore_missing_files).
+    MissingFile,
     /// A segment ends before the next one begins. An earlier compaction would explain that too, so a peer decides.
     Gap,
     /// A batch's leader epoch differs from that in the leader epoch checkpoint. A peer decides which one is right.

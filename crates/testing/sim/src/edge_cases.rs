@@ -30,7 +30,7 @@ pub(crate) struct EdgeCases {
     pub(crate) has_late_requests: bool,
     /// Whether a disk fails the reads of its segments.
     pub(crate) has_read_errors: bool,
-    /// Whether the files of stopped brokers are damaged.
+    /// Whether the files of logs are damaged.
     pub(crate) has_log_damage: bool,
     pub(crate) timestamps: Timestamps,
     /// Whether producers are idle beyond their expiry, once the cluster has recovered.

@@ -94,6 +94,8 @@ impl Checkpoints {
         if has_failed {
             directory.changed.log_start();
         }
+        // That checkpoint has a copy of these offsets.
+        directory.changed.recovery_point();
         for (partition, start) in advanced {
             partition.log_start_checkpointed(start);
         }
@@ -199,13 +201,10 @@ impl Checkpoints {
         let offsets: Vec<_> = local.filter_map(|p| offset(&p).map(|offset| (p, offset))).collect();
         let entries = offsets.iter().map(|(p, offset)| (&*p.name.topic, p.name.index, *offset));
         let with_evidence = offsets.iter().filter(|_| name == checkpoint::RECOVERY_POINT);
-        let gapless = Vec::from_iter(with_evidence.filter_map(|(p, _)| {
-            let from = p.gapless_from()?;
-            let topic = format!("{}{}", checkpoint::GAPLESS_PREFIX, p.name.topic);
-            Some((topic, p.name.index, from))
-        }));
-        let gapless = gapless.iter().map(|(topic, index, from)| (topic.as_str(), *index, *from));
-        match self.write_entries(directory, name, entries.chain(gapless)) {
+        let evidence =
+            Vec::from_iter(with_evidence.flat_map(|(partition, _)| evidence_of(partition)));
+        let evidence = evidence.iter().map(|(topic, index, at)| (topic.as_str(), *index, *at));
+        match self.write_entries(directory, name, entries.chain(evidence)) {
             Ok(()) => Some(offsets),
             Err(error) if error.is_temporary() => {
                 tracing::warn!("failed to write a checkpoint: {error}");
@@ -255,4 +254,16 @@ impl Checkpoints {
         }
         checkpoint::write(self.ctx.disk(), &directory.path, name, entries)
     }
+}
+
+/// Returns the entries that accompany a log's recovery point.
+fn evidence_of(partition: &Partition) -> impl Iterator<Item = (String, PartitionIndex, Offset)> {
+    let offsets = [
+        (checkpoint::GAPLESS_PREFIX, partition.gapless_from()),
+        (checkpoint::LOG_START_PREFIX, partition.log_start_to_checkpoint()),
+    ];
+    let name = &partition.name;
+    offsets.into_iter().filter_map(move |(prefix, offset)| {
+        offset.map(|offset| (format!("{prefix}{}", name.topic), name.index, offset))
+    })
 }

@@ -41,7 +41,7 @@ impl Inspection {
     }
 
     /// Whether the log may lack acknowledged records. A killed process leaves at most an incomplete last batch,
-    /// but a power failure can corrupt any unsynced one.
+    /// but a power failure can corrupt any unsynced one. Intact batches behind a corrupt one may have been synced too.
     pub(super) fn is_damaged(
         &self,
         log: &Log,
@@ -51,6 +51,7 @@ impl Inspection {
         self.lacks_segments
             || log.log_end_offset() < self.known_end
             || (recovery.has_truncated_corrupt_data && !may_be_unsynced)
+            || recovery.cut.as_ref().is_some_and(|cut| !cut.kept.is_empty())
     }
 }
 

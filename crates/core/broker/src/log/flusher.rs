@@ -74,6 +74,10 @@ impl Flusher {
                 | StorageError::FileTooLarge { source, .. }
                 | StorageError::TooManyFiles { source, .. },
             ) => Err(source),
+            Err(StorageError::Damaged(damage)) => {
+                partition.report_damage(damage.offset);
+                return self.ctx.runtime.retry(LogJob::Flush(Arc::clone(partition)));
+            }
             Err(error) => Err(io::Error::other(error)),
         };
         if let Some(error) = result.as_ref().err().filter(|error| is_temporary(error)) {
@@ -184,7 +188,12 @@ impl Flusher {
                     flushes.push(flush);
                 }
                 Some(Err(error)) if error.is_fatal() => partition.flush_failed(&error.to_string()),
-                Some(Err(_)) => self.cancel_flush(partition),
+                Some(Err(error)) => {
+                    if let StorageError::Damaged(damage) = error {
+                        partition.report_damage(damage.offset);
+                    }
+                    self.cancel_flush(partition);
+                }
                 None => {}
             }
         }

@@ -155,22 +155,20 @@ pub(super) fn read_all(
 
 fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryState, DirsError> {
     let read = |name| -> Result<checkpoint::Checkpoint, DirsError> {
-        let mut found = checkpoint::read(disk, &directory.path, name)?;
-        for ((topic, index), entry) in std::mem::take(&mut found.corrupt) {
-            let log = directory.path.join(log_dir_name(&topic, index));
-            let start = first_epoch_start(disk, &log).unwrap_or(Offset::ZERO).min(entry);
-            tracing::warn!(
-                "the offset {entry} of {topic}-{index} in {name} has a wrong checksum; using {start}"
-            );
-            found.offsets.insert((topic, index), start);
-        }
+        let found = checkpoint::read(disk, &directory.path, name)?;
         if let Some(damage) = &found.damage {
             tracing::warn!("{damage}");
         }
         Ok(found)
     };
-    let checkpoint::Checkpoint { offsets: mut recovery_points, gapless, is_verified, .. } =
-        read(checkpoint::RECOVERY_POINT)?;
+    let checkpoint::Checkpoint {
+        offsets: mut recovery_points,
+        gapless,
+        log_starts,
+        is_verified,
+        ..
+    } = read(checkpoint::RECOVERY_POINT)?;
+    let log_starts = complete_log_starts(disk, directory, read(checkpoint::LOG_START)?, log_starts);
     let own_rolls = recovery_points.remove(&(checkpoint::OWN_ROLLS.to_owned(), PartitionIndex(0)));
     let mut missing_logs = recovery_points.clone();
     missing_logs.retain(|(topic, index), offset| {
@@ -183,11 +181,34 @@ fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryStat
         has_verified_recovery_points: is_verified,
         recovery_points: Mutex::new(recovery_points),
         gapless: Mutex::new(gapless),
-        log_starts: Mutex::new(read(checkpoint::LOG_START)?.offsets),
+        log_starts: Mutex::new(log_starts),
         log_starts_by_id: LogStartsById::read(disk, &directory.path)?,
         high_watermarks: Mutex::new(read(checkpoint::HIGH_WATERMARK)?.offsets),
         clean: CleanShutdown::read(disk, &directory.path)?.is_some().into(),
     })
+}
+
+/// Returns the log start offsets. A lost entry is taken from its copy, which may be a few seconds older. A corrupt one
+/// counts only as far as the log's leader epochs agree.
+fn complete_log_starts(
+    disk: &dyn Disk,
+    directory: &Directory,
+    found: checkpoint::Checkpoint,
+    copies: checkpoint::Offsets,
+) -> checkpoint::Offsets {
+    let mut starts = copies;
+    for ((topic, index), entry) in found.corrupt {
+        let log = directory.path.join(log_dir_name(&topic, index));
+        let confirmed = first_epoch_start(disk, &log).unwrap_or(Offset::ZERO).min(entry);
+        let start = starts.entry((topic.clone(), index)).or_insert(confirmed);
+        *start = confirmed.max(*start);
+        tracing::warn!(
+            "the offset {entry} of {topic}-{index} in {} has a wrong checksum; using {start}",
+            checkpoint::LOG_START
+        );
+    }
+    starts.extend(found.offsets);
+    starts
 }
 
 /// Returns the log start offset at the last write of a log's leader epoch checkpoint.

@@ -88,6 +88,7 @@ struct Cursor {
     log: PartitionId,
     remaining: VecDeque<Offset>,
     segment: Option<SegmentScrub>,
+    has_damage: bool,
 }
 
 impl DirectoryScrub {
@@ -340,6 +341,8 @@ impl Scrubber {
                         .into_iter()
                         .for_each(|at| partition.report_damage(at));
                     if let Some(corrupt) = corrupt {
+                        cursor.has_damage = true;
+                        partition.forget_verified_batches();
                         state.findings.confirm(
                             &self.ctx,
                             &state.directory,
@@ -360,10 +363,19 @@ impl Scrubber {
                 }
             }
         } else {
-            let Some(base) = cursor.remaining.pop_front() else { return 0 };
+            let Some(base) = cursor.remaining.pop_front() else {
+                if !cursor.has_damage {
+                    partition.repeat_incomplete_replay();
+                }
+                return 0;
+            };
             match partition.with_replica(|log, _| log.begin_scrub(base)) {
                 Ok(ScrubStart::Ready(segment)) => cursor.segment = Some(segment),
                 Ok(ScrubStart::Gone) => {}
+                Ok(ScrubStart::Missing) => {
+                    cursor.has_damage = true;
+                    partition.report_damage(base);
+                }
                 Ok(ScrubStart::Unavailable(reason)) => {
                     tracing::debug!(partition = %partition.name, "the scrub skips a segment: {reason}");
                     state.skip();
@@ -405,7 +417,8 @@ impl Scrubber {
         let Some(partition) = self.ctx.replica_in(&state.directory, log) else { return };
         match partition.with_replica(|log, _| log.segment_bases().collect()) {
             Ok(bases) => {
-                state.current = Some(Cursor { log, remaining: self.rotated(bases), segment: None });
+                let remaining = self.rotated(bases);
+                state.current = Some(Cursor { log, remaining, segment: None, has_damage: false });
             }
             Err(_) => state.skip(),
         }

@@ -75,7 +75,7 @@ impl MetadataQuorum {
 
     /// Runs [`QuorumJob::ScrubMetadata`].
     pub(crate) fn run_scrub(&self) {
-        // A concurrent truncation can look like damage once.
+        // A concurrent truncation or deletion can look like damage once.
         let Some(damage) = self.find_damage().and_then(|_| self.find_damage()) else { return };
         tracing::warn!(
             "{damage}; replacing the damaged metadata with a snapshot from memory; check the disk"
@@ -100,8 +100,11 @@ impl MetadataQuorum {
         }
         let log_start = state.log.log_start_offset();
         drop(state);
-        // Retention may remove a file meanwhile.
-        let survey = Survey::read(&*self.disk, &self.dir).ok()?;
+        let survey = match Survey::read(&*self.disk, &self.dir) {
+            Ok(survey) => survey,
+            Err(error) if error.is_temporary() => return None,
+            Err(error) => return Some(error.to_string()),
+        };
         let snapshot = || survey.corrupt_snapshots.first().map(|it| it.error.to_string());
         let covered = survey.covered_defect.as_ref().filter(|defect| defect.offset >= log_start);
         survey.describe_loss().or_else(snapshot).or_else(|| covered.map(ToString::to_string))

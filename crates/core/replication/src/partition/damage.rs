@@ -3,7 +3,7 @@
 use ottla_metadata::Demand;
 use ottla_protocol::ids::Offset;
 use ottla_runtime::wait::lock_and_wake;
-use ottla_storage::{Checked, Damage, Log, StorageError};
+use ottla_storage::{Checked, Damage, DamageKind, Log, StorageError};
 
 use super::{Partition, PartitionError, State};
 
@@ -15,11 +15,28 @@ impl Partition {
             .on_damage(((self.name.topic_id, self.name.index), offset), Demand::Past);
     }
 
+    /// See [`Log::forget_verified_batches`].
+    pub fn forget_verified_batches(&self) {
+        self.state.lock().log.forget_verified_batches();
+    }
+
+    /// Completes a producer state that has passed damage, after the scrub has found the log intact.
+    pub fn repeat_incomplete_replay(&self) {
+        let is_incomplete = self.state.lock().log.has_unreplayed_batches();
+        if is_incomplete && let Ok(Err(error)) = self.mend_log(Log::repeat_incomplete_replay) {
+            self.storage_failed(&error);
+        }
+    }
+
     /// Reports the damage at which a read has failed, and returns the reader's error.
     pub(super) fn read_damaged(&self, state: &State, damage: &Damage) -> PartitionError {
         let id = (self.name.topic_id, self.name.index);
         self.directory.load().on_damage((id, damage.offset), Demand::Current);
-        if state.replicas.assigned == 1 && damage.kind.is_proven() {
+        // The log may still have a deleted file open.
+        let needs_peer = damage.kind.is_proven()
+            && damage.kind != DamageKind::MissingFile
+            && !state.log.has_remote_copy(damage.offset);
+        if state.replicas.assigned == 1 && needs_peer {
             return PartitionError::Damaged(damage.to_string());
         }
         PartitionError::AwaitsRepair(damage.to_string())

@@ -171,6 +171,13 @@ impl LockedPartition<'_> {
             Err(ReadError::Storage(StorageError::Cold(cold))) => {
                 Ok(ReadOutcome { cold: Some(cold), ..ReadOutcome::nothing(offsets) })
             }
+            // A repair takes the remote copy of what the local log cannot serve.
+            Err(ReadError::Storage(StorageError::Damaged(_) | StorageError::Unreadable(_)))
+                if read.isolation == Isolation::Stored
+                    && state.log.has_remote_copy(read.offset) =>
+            {
+                Err(PartitionError::MovedToTieredStorage(offsets))
+            }
             Err(error) => {
                 if let ReadError::Storage(StorageError::Unreadable(_)) = error {
                     self.partition.report_damage(read.offset);

@@ -141,6 +141,14 @@ impl ReplicaManager {
         offset: Offset,
         survey: Option<Box<Survey>>,
     ) -> Result<Next, Failure> {
+        if partition.mend_log(|log| log.restore_missing_files(offset))?? {
+            let name = &partition.name;
+            tracing::warn!(
+                "restored the deleted files of the segment with offset {offset} of {name}"
+            );
+            self.flush_after_repair(partition);
+            return Ok(Next::End(Outcome::Repaired { bytes: 0, next: offset }));
+        }
         let Some(check) = partition.with_replica(|log, _| log.examine(offset))?? else {
             return Ok(Next::End(Outcome::Intact));
         };
@@ -156,9 +164,16 @@ impl ReplicaManager {
         if let Plan::Apply(patch) = site.plan(&[], partition.high_watermark())? {
             return self.apply(partition, &site, &patch, "with padding").map(Next::End);
         }
+        let mut unasked = self.peers_of(&partition.name);
+        // This broker would answer a mere suspicion with its own batches.
+        if site.damage.kind.is_proven()
+            && partition.with_replica(|log, _| log.has_remote_copy(site.first_needed()))?
+        {
+            unasked.insert(0, self.remote_peer());
+        }
         Ok(Next::Ask(Box::new(Inquiry {
             site,
-            unasked: self.peers_of(&partition.name),
+            unasked,
             collected: None,
             reasons: Vec::new(),
             is_contested: false,
@@ -183,7 +198,7 @@ impl ReplicaManager {
                 fetched.extend(entries(records(&data)).map_while(Result::ok).flatten());
                 let reason = match site.plan(&fetched, partition.high_watermark())? {
                     Plan::Apply(patch) => {
-                        let source = format!("from broker {}", peer.id);
+                        let source = format!("from {}", self.name_of(peer));
                         return self.apply(partition, site, &patch, &source).map(Next::End);
                     }
                     Plan::CorrectEpochs => {
@@ -210,7 +225,7 @@ impl ReplicaManager {
             // A replica outside the ISR still has the old segments.
             Answer::Unknown(reason) => (reason, true),
         };
-        inquiry.reasons.push(format!("broker {} {reason}", peer.id));
+        inquiry.reasons.push(format!("{} {reason}", self.name_of(peer)));
         inquiry.is_contested |= is_contested;
         Ok(Next::Ask(inquiry))
     }

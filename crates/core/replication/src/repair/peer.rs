@@ -22,7 +22,7 @@ const FETCH_BYTES: i32 = 1 << 20;
 const WAIT_MS: i32 = 500;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Another replica of the partition.
+/// Another replica of the partition, or this broker itself, which reads remote storage.
 #[derive(Clone, Copy)]
 pub(super) struct Peer {
     pub(super) id: BrokerId,
@@ -67,6 +67,18 @@ impl ReplicaManager {
             Vec::from_iter(others.map(|id| Peer { id: *id, is_complete: is_complete(id) }));
         peers.sort_by_key(|peer| (image.is_alive(peer.id), peer.is_complete));
         peers
+    }
+
+    /// Returns the peer that stands for remote storage.
+    pub(super) fn remote_peer(&self) -> Peer {
+        Peer { id: self.cache.node_id(), is_complete: false }
+    }
+
+    pub(super) fn name_of(&self, peer: Peer) -> String {
+        if peer.id == self.cache.node_id() {
+            return "remote storage".to_owned();
+        }
+        format!("broker {}", peer.id)
     }
 
     /// Fetches the batches from `offset` on.

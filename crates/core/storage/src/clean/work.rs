@@ -3,7 +3,6 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
-use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -52,10 +51,10 @@ pub enum CleanError {
 
 impl From<StorageError> for CleanError {
     fn from(error: StorageError) -> Self {
+        if error.is_missing_file() {
+            return Self::Changed;
+        }
         match &error {
-            StorageError::Offline { source, .. } if source.kind() == io::ErrorKind::NotFound => {
-                Self::Changed
-            }
             StorageError::Corrupt { path, what } => {
                 Self::Unreadable { path: path.clone(), position: 0, what: what.clone() }
             }

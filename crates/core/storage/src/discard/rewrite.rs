@@ -1,19 +1,17 @@
 //! Replaces each damaged segment with a copy that has empty batches and markers in place of its losses.
 
 use std::io::{self, IoSlice};
-use std::ops::Range;
 
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_protocol::records::{BatchOptions, EndTxnMarker, placeholder_for};
 
 use super::{Discard, Loss, NewMarker};
-use crate::disk::{DiskFile, OpenMode};
+use crate::disk::{DiskFile, OpenMode, append_range};
 use crate::error::{Context, StorageError};
 use crate::location::{ext, parse_name};
 use crate::producers::TxnEnd;
 use crate::recovery::UNREPLAYED;
 use crate::repair::COPY;
-use crate::scan::SCAN_CHUNK;
 
 impl Discard {
     /// Makes the changes. No broker may have the log open. After an interruption, plan them again.
@@ -107,15 +105,4 @@ impl NewMarker {
         let marker = EndTxnMarker { committed: self.end == TxnEnd::Commit, coordinator_epoch: 0 };
         marker.build(options, self.timestamp).map_err(io::Error::other)
     }
-}
-
-fn append_range(source: &dyn DiskFile, range: Range<u64>, target: &dyn DiskFile) -> io::Result<()> {
-    for position in range.clone().step_by(SCAN_CHUNK) {
-        let mut chunk = vec![0; (range.end - position).min(SCAN_CHUNK as u64) as usize];
-        if source.read_at(&mut chunk, position)? < chunk.len() {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        target.write_at(&[IoSlice::new(&chunk)], target.len()?)?;
-    }
-    Ok(())
 }

@@ -75,6 +75,7 @@ impl Log {
             interval: topic.index_interval_bytes,
             verify_crc: false,
             batch_end: None,
+            dense_from: None,
             durable: Some(Durable { end, is_whole: true, epochs: &[] }),
         };
         let indexed = reindexer.index(segment, 0, size, &mut ScanSummary::new(segment.base));

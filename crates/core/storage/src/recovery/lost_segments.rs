@@ -1,8 +1,8 @@
 //! Keeps the evidence that a segment's `.log` file or the log's end was lost, so that reads stop there until a repair.
 //!
 //! Without its first segment, a log would start later, and its followers would delete the same records. The leader epoch
-//! checkpoint shows the earlier start, because it is trimmed with the log. After a crash it may be outdated, so the offset
-//! index of the lost segment must agree: no deletion leaves that behind. Without the index, the other replicas decide.
+//! checkpoint shows the earlier start, because retention trims it before it deletes a segment. The offset index of the lost
+//! segment proves the loss, because no deletion leaves that behind. Without the index, the other replicas decide.
 
 use std::ops::Range;
 
@@ -36,7 +36,8 @@ impl Log {
             self.insert_first_segment(base, files, options)?;
         }
         let start = self.known_start(options).unwrap_or(options.log_start_offset);
-        if self.segments.is_empty() && self.must_keep_lost_end(start, options) {
+        if self.segments.is_empty() && !self.is_tiered() && self.must_keep_lost_end(start, options)
+        {
             self.insert_first_segment(start, files, options)?;
         }
         for (base, sizes) in std::mem::take(&mut files.orphans) {
@@ -79,9 +80,10 @@ impl Log {
     }
 
     /// Whether a log whose last segment is at `base` must reach its recovery point. A mirror copies its end again, and a
-    /// tiered log compares its end with remote storage.
+    /// blank tiered log continues after its remote segments.
     fn must_keep_lost_end(&self, base: Offset, options: OpenLog) -> bool {
-        let has_other_source = self.settings.topic.ottla_mirror_state.is_some() || self.is_tiered();
+        let has_other_source =
+            self.settings.topic.ottla_mirror_state.is_some() || self.is_tiered_and_blank();
         let end = options.recovery_point;
         options.keeps_lost_end && !has_other_source && base < end && can_reach(base, end)
     }
@@ -100,6 +102,11 @@ impl Log {
         is_gap
     }
 
+    /// With tiered storage, earlier leader epochs may belong to remote records.
+    pub(crate) fn infers_lost_first_segment(&self) -> bool {
+        self.loc.policy.is_some() && self.settings.keeps_start_locally
+    }
+
     fn lost_first_segment(&self, files: &Files, options: OpenLog) -> Option<Offset> {
         let first = self.segments.first()?.base;
         let start = self.known_start(options)?;
@@ -109,8 +116,9 @@ impl Log {
         }
         let orphan = files.orphans.range(..=start).next_back().map(|(base, _)| *base);
         let orphan = orphan.filter(|base| files.has_orphan_index(*base));
-        // With tiered storage, earlier leader epochs may belong to remote records.
-        let trusts_epochs = options.clean && self.settings.keeps_start_locally;
+        // Kafka and earlier releases trim the checkpoint later, so their crashes leave it outdated.
+        let is_current = options.clean || options.has_own_rolls;
+        let trusts_epochs = is_current && self.infers_lost_first_segment();
         orphan.or(trusts_epochs.then_some(start)).filter(|base| can_reach(*base, first))
     }
 

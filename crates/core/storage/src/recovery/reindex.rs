@@ -18,6 +18,8 @@ pub(super) struct Reindexer<'a> {
     pub(super) verify_crc: bool,
     /// An offset at which a flushed batch must end.
     pub(super) batch_end: Option<Offset>,
+    /// The offset from which no gap may precede the last batch. No later batch shows whether that one is misplaced.
+    pub(super) dense_from: Option<Offset>,
     /// The part in which the scan passes damage. `None` if it ends at any invalid batch.
     pub(super) durable: Option<Durable<'a>>,
 }
@@ -202,7 +204,9 @@ impl Reindexer<'_> {
             if !is_first_scanned && entry.base_offset > summary.next {
                 let next = scanner.peek().context("read", &path)?;
                 let overlaps = matches!(next, Step::Entry { entry: next, .. } if (summary.next..=entry.last_offset).contains(&next.base_offset));
+                let is_dense = self.dense_from.is_some_and(|from| summary.next >= from);
                 if overlaps
+                    || (is_dense && next == Step::End)
                     || self.batch_end.is_some_and(|end| has_raised_base(&entry, summary.next, end))
                 {
                     let why = format!(

@@ -45,12 +45,11 @@ impl Log {
         let first = self.segments.first().map_or(self.next_offset, |segment| segment.base);
         let mut start = first.min(self.next_offset);
         while let Some(&snapshot) = self.snapshots.last() {
-            let path = self.loc.path(snapshot, ext::SNAPSHOT);
             // A producer snapshot below the first segment is unusable, because the batches between
             // the snapshot and that segment are deleted and cannot be replayed.
             if snapshot <= newest_usable
                 && snapshot >= first
-                && let Ok(producers) = Producers::from_snapshot(&self.loc.read(&path)?)
+                && let Some(producers) = self.read_snapshot(snapshot)?
             {
                 self.producers = producers;
                 start = start.max(snapshot);
@@ -114,6 +113,17 @@ impl Log {
             self.rebuild_txn_index(at, &mut replay, has_file)?;
         }
         Ok(())
+    }
+
+    /// Repeats a replay that has passed damage, once the disk returns the right bytes by itself.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn repeat_incomplete_replay(&mut self) -> Result<(), StorageError> {
+        self.begin_change()?;
+        self.finish_renames()?;
+        let replayed = self.replay_repaired(self.segments.len().saturating_sub(1));
+        self.offline_if_fatal(replayed)
     }
 
     /// Whether the producer state may lack batches until a repair.

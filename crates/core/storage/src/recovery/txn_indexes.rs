@@ -53,6 +53,16 @@ impl Log {
         Ok(())
     }
 
+    /// Rebuilds the transaction index that segment `at` of an open log has lost.
+    pub(crate) fn restore_txn_index(&mut self, at: usize) -> Result<(), StorageError> {
+        self.discard_pending_abort()?;
+        let extent = self.extent(at)?;
+        if self.may_hide_marker(at, extent.end)? {
+            self.mark_incomplete_txn_index(extent.base)?;
+        }
+        self.rebuild_txn_index(at, &mut Replay::default(), true)
+    }
+
     /// Whether segment `at` has corrupt bytes below the offset `end` that may have been a marker.
     fn may_hide_marker(&self, at: usize, end: Offset) -> Result<bool, StorageError> {
         let Some(segment) = self.segments.get(at) else { return Ok(false) };
@@ -106,11 +116,14 @@ impl Log {
     }
 
     /// Loads the producer snapshot at `offset`; `None` if it is missing or corrupt.
-    fn read_snapshot(&self, offset: Offset) -> Result<Option<Producers>, StorageError> {
+    pub(super) fn read_snapshot(&self, offset: Offset) -> Result<Option<Producers>, StorageError> {
         if !self.has_snapshot(offset) {
             return Ok(None);
         }
-        Ok(Producers::from_snapshot(&self.loc.read(&self.loc.path(offset, ext::SNAPSHOT))?).ok())
+        match self.loc.read(&self.loc.path(offset, ext::SNAPSHOT)) {
+            Err(error) if error.is_missing_file() => Ok(None),
+            bytes => Ok(Producers::from_snapshot(&bytes?).ok()),
+        }
     }
 
     /// Applies the batches of `segment` to `producers`, and returns its encoded transaction index.

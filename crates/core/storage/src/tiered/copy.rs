@@ -296,9 +296,7 @@ impl std::fmt::Debug for SegmentCopy {
 /// Turns "file not found" into `None`.
 fn unless_missing<T>(result: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
     match result {
-        Err(StorageError::Offline { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-            Ok(None)
-        }
+        Err(error) if error.is_missing_file() => Ok(None),
         other => other.map(Some),
     }
 }

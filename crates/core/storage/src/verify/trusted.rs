@@ -61,6 +61,11 @@ pub(crate) struct LogVersion {
 }
 
 impl Log {
+    /// Makes every read verify its batches again, because the disk has returned wrong bytes.
+    pub fn forget_verified_batches(&mut self) {
+        self.trusted.forget_spans();
+    }
+
     pub(crate) fn version(&self) -> LogVersion {
         LogVersion { log: Arc::clone(&self.truncations), rewrites: self.trusted.rewrites }
     }
@@ -74,10 +79,14 @@ impl Trusted {
     /// Forgets all spans. Call this whenever stored batches or their positions change.
     pub(crate) fn on_rewrite(&mut self) {
         self.rewrites = self.rewrites.wrapping_add(1);
+        self.forget_spans();
+        self.blocked.clear();
+    }
+
+    fn forget_spans(&mut self) {
         self.appended.clear();
         self.recent_aborts.clear();
         self.checked.clear();
-        self.blocked.clear();
     }
 
     pub(crate) fn on_append(&mut self, batch: Span, now: Monotonic) {

@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use ottla_protocol::ids::{Offset, Timestamp};
+use ottla_protocol::ids::{Offset, PartitionIndex, Timestamp};
 use ottla_storage::discard::{Discard, Evidence};
 use ottla_storage::{
     Audience, CleanError, CleanRules, DamageSite, Disk, Log, LogSettings, OpenLog, Plan, TxnEnd,
+    checkpoint,
 };
 use ottla_testkit::{MemDisk, Rng, WithTopic};
 
@@ -343,4 +344,31 @@ fn a_discard_aborts_a_transaction_whose_marker_was_in_a_lost_segment() {
     assert_eq!(discard.losses[0].offsets, Offset(2)..Offset(3));
     assert_eq!((discard.markers[0].end, discard.markers[0].is_known), (TxnEnd::Abort, false));
     assert_eq!(offsets(&open_verifying(&disk, one_segment(), clean())), [3, 4]);
+}
+
+#[test]
+fn a_replay_that_has_passed_wrong_bytes_is_repeated_once_they_are_right() {
+    let (disk, mut log, _) = transactions(&one_segment());
+    flush(&mut log);
+    drop(log);
+    change_batch(&disk, 8, |marker| marker[69] ^= 1);
+    let mut log = open_verifying(&disk, one_segment(), unclean(Offset(9)));
+    assert_eq!(log.last_stable_offset(Offset(9)), Offset(6));
+    change_batch(&disk, 8, |marker| marker[69] ^= 1);
+    log.repeat_incomplete_replay().unwrap();
+    log.on_high_watermark(Offset(9));
+    assert_eq!(log.last_stable_offset(Offset(9)), Offset(9));
+}
+
+#[test]
+fn a_wrong_digit_voids_the_high_watermarks_and_the_cleaner_offsets() {
+    let (disk, dir) = (MemDisk::with_dirs(&["/data"]), Path::new("/data"));
+    for name in [checkpoint::HIGH_WATERMARK, checkpoint::CLEANER] {
+        checkpoint::write(&disk, dir, name, [("t", PartitionIndex(0), Offset(10))]).unwrap();
+        assert_eq!(checkpoint::read(&disk, dir, name).unwrap().offsets.len(), 1, "{name}");
+        let text = String::from_utf8(disk.get(dir.join(name)).unwrap()).unwrap();
+        disk.put(dir.join(name), text.replace("t 0 10", "t 0 90").as_bytes());
+        let found = checkpoint::read(&disk, dir, name).unwrap();
+        assert!(found.offsets.is_empty() && found.damage.is_some(), "{name}");
+    }
 }

@@ -290,7 +290,8 @@ fn checkpoints_match_kafkas_format() {
     let entries = read.offsets.iter().map(|((t, p), o)| (t.as_str(), *p, *o));
     checkpoint::write(&disk, Path::new("/a"), checkpoint::HIGH_WATERMARK, entries).unwrap();
     let disk = disk.crash_drop_all();
-    assert_eq!(disk.get("/a/replication-offset-checkpoint").unwrap(), text.as_bytes());
+    let with_checksum = "0\n3\na.b-c 0 3\na.b-c 1 0\nottla:crc 0 1134208748\n";
+    assert_eq!(disk.get("/a/replication-offset-checkpoint").unwrap(), with_checksum.as_bytes());
     assert_eq!(disk.tree(), ["/a/", "/a/replication-offset-checkpoint"]);
     assert_eq!(checkpoint::render([]), "0\n0\n");
     assert!(checkpoint::parse("").unwrap().is_empty());

@@ -102,15 +102,41 @@ fn a_lost_first_segment_never_passes_for_retention_or_compaction() {
 fn no_crash_during_retention_looks_like_a_lost_first_segment() {
     let mut settings = one_segment().with_topic(|it| it.retention_bytes = 0);
     settings.keeps_start_locally = true;
-    for seed in 0..200 {
+    for seed in 0..300 {
         let (disk, mut log, _) = transactions(&settings);
         log.roll(at(0)).unwrap();
-        flush(&mut log);
-        let retired = log.enforce_retention(Offset(9), at(0)).unwrap();
-        retired.unwrap().files.run().unwrap();
-        let log = open_verifying(&disk.crash(seed), settings.clone(), unclean(Offset(9)));
-        assert_eq!(log.log_start_offset(), Offset(9), "seed {seed}");
+        log.close(at(0)).unwrap();
+        let options = OpenLog { has_own_rolls: true, ..unclean(Offset(9)) };
+        let mut log = open_verifying(&disk, settings.clone(), OpenLog { clean: true, ..options });
+        let retired = log.enforce_retention(Offset(9), at(0)).unwrap().unwrap();
+        disk.crash_after_ops(seed % 30);
+        let is_deleted = retired.files.run().is_ok();
+        let log = open_verifying(&disk.crash(seed), settings.clone(), options);
+        assert!(first_damage(&log).is_none(), "seed {seed}");
+        assert!(!is_deleted || log.log_start_offset() == Offset(9), "seed {seed}");
     }
+}
+
+#[test]
+fn crash_recovery_does_not_adopt_a_raised_base_offset_of_the_unsynced_last_batch() {
+    let (disk, mut log, _) = transactions(&one_segment());
+    flush(&mut log);
+    drop(log);
+    change_batch(&disk, 8, |marker| marker[6] ^= 1);
+    let options = OpenLog { has_own_rolls: true, ..unclean(Offset(3)) };
+    assert_eq!(open_verifying(&disk, one_segment(), options).log_end_offset(), Offset(8));
+}
+
+#[test]
+fn a_truncation_leaves_no_hole_where_a_compacted_log_has_a_raised_base_offset() {
+    let settings = one_segment().with_topic(|it| it.cleanup_policy.compact = true);
+    let (disk, mut log, _) = transactions(&settings);
+    flush(&mut log);
+    drop(log);
+    change_batch(&disk, 8, |marker| marker[6] ^= 1);
+    let mut log = open_verifying(&disk, settings, unclean(Offset(3)));
+    log.truncate_to(Offset(20)).unwrap();
+    assert_eq!(log.log_end_offset(), Offset(8));
 }
 
 #[test]

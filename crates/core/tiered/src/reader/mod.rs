@@ -37,7 +37,7 @@ use ottla_replication::PartitionKey;
 use ottla_replication::partition::{Isolation, Partition, PartitionError, Read};
 use ottla_runtime::wait::Waiter;
 use ottla_runtime::{MetadataCache, Scheduler};
-use ottla_storage::{AbortedTxn, FoundTimestamp, RemoteState};
+use ottla_storage::{AbortedTxn, FoundTimestamp, Log, RemoteState};
 
 use self::cache::Limits;
 use self::downloads::{DownloadDeps, Downloads};
@@ -278,7 +278,7 @@ impl RemoteReader {
     ) -> Result<RemoteRecords, Stop> {
         let (lineage, offsets, consumer_start) = partition
             .with_log_of((read.leader_epoch, read.leader_only), |log, offsets| {
-                (Lineage::of(log), offsets, log.consumer_start())
+                (lineage_for(log, read), offsets, log.consumer_start())
             })?;
         // A pending repair may restore these offsets, so the consumer must retry instead of resetting its position.
         if (consumer_start..offsets.log_start).contains(&read.offset) {
@@ -327,6 +327,17 @@ impl RemoteReader {
             window_seconds: config.get(keys::REMOTE_LOG_MANAGER_FETCH_QUOTA_WINDOW_SIZE_SECONDS),
         }
     }
+}
+
+/// Returns the lineage in which `read` looks for its batches. A repair also reads the remote copies of local segments.
+fn lineage_for(log: &Log, read: &Read) -> Lineage {
+    let mut lineage = Lineage::of(log);
+    if read.isolation == Isolation::Stored
+        && let Some(highest) = log.highest_remote_offset()
+    {
+        lineage.local_start = lineage.local_start.max(highest.plus(1));
+    }
+    lineage
 }
 
 /// Runs a read. If it finds a segment corrupt, a second attempt may use an overlapping one.

@@ -10,6 +10,7 @@ use ottla_protocol::ids::{BrokerId, PartitionIndex};
 
 use crate::driver::Simulation;
 use crate::driver::storage::BatchKey;
+use crate::faults::Faults;
 use crate::model::{GROUPS, PartitionId, TOPIC, TRANSACTIONS};
 use crate::mutation::ClusterMutation;
 use crate::topology::NodeId;
@@ -59,11 +60,14 @@ struct Decrease {
     restarts_copy: bool,
     /// Whether a replica has deleted all offsets below the former high watermark.
     is_deleted: bool,
+    /// Whether the log now ends where a fault has damaged it, so that it has dropped only offsets that it had lost.
+    ends_at_damage: bool,
 }
 
 impl Decrease {
     const fn is_excused(self) -> bool {
-        let starts_again = !self.is_electable && (self.restarts_copy || self.is_deleted);
+        let starts_again =
+            !self.is_electable && (self.restarts_copy || self.is_deleted || self.ends_at_damage);
         !self.is_leader && (self.may_lose_records || starts_again)
     }
 }
@@ -105,6 +109,7 @@ impl InvariantChecker {
         &mut self,
         machine: usize,
         partition: &Arc<Partition>,
+        faults: &Faults,
     ) -> Result<(), Violation> {
         let name = &partition.name;
         let partition_id = (name.topic_id, name.index.0);
@@ -161,6 +166,9 @@ impl InvariantChecker {
             restarts_copy: has_no_retained_offset
                 && partition.topic_settings().cleanup_policy.compact,
             is_deleted: before <= log_start_max,
+            ends_at_damage: faults
+                .damaged_offsets(id, partition_id)
+                .any(|it| it.start == high_watermark),
         };
         if !decrease.is_excused() {
             let is_truncated = partition.log_end_offset().0 < before;
@@ -183,7 +191,7 @@ impl Simulation {
         let machine = &self.machines[id];
         let Some(broker) = machine.broker() else { return Ok(()) };
         for partition in broker.partitions.all() {
-            self.invariants.check_replica(id, &partition)?;
+            self.invariants.check_replica(id, &partition, &self.faults)?;
             if partition.name.topic == TRANSACTIONS && self.invariants.is_deposed(&partition) {
                 self.model.transactions.deposed_coordinator = Some(self.now);
             }
@@ -360,6 +368,7 @@ mod tests {
         for restart in [
             Decrease { restarts_copy: true, ..follower },
             Decrease { is_deleted: true, ..follower },
+            Decrease { ends_at_damage: true, ..follower },
         ] {
             assert!(
                 restart.is_excused() && !Decrease { is_electable: true, ..restart }.is_excused()

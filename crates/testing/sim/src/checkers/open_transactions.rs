@@ -60,8 +60,9 @@ impl Simulation {
                     for (other_id, other) in &members {
                         let Some((producer, first)) = producers.ended_on(other) else { continue };
                         // A replay forgets the transactions that are open at a padding, which precedes the log start.
-                        if self.was_damaged(*other_id, (topic.id, index.0), first..other.log_start)
-                        {
+                        let mut damaged =
+                            self.faults.damaged_offsets(*other_id, (topic.id, index.0));
+                        if damaged.any(|it| it.start.max(first.0) < it.end.min(other.log_start.0)) {
                             continue;
                         }
                         return Err(ViolationKind::ReplicasDiverged.with(format!(

@@ -145,6 +145,7 @@ impl Simulation {
         let is_overdue = self.now >= self.faults.until + RECOVERY_TIME && !is_advancing;
         match self.cluster_pending().or_else(|| self.clients.pending(&self.model)) {
             Some(_) if !is_overdue => Ok(false),
+            Some(_) if self.has_lost_last_copy() => Ok(true),
             Some(pending) => {
                 // Check the logs first: lost records are the more serious finding, and often the cause.
                 self.audit_logs()?;
@@ -163,7 +164,7 @@ impl Simulation {
         }
     }
 
-    pub(super) fn replica(
+    pub(crate) fn replica(
         &self,
         id: BrokerId,
         (topic, index): PartitionId,

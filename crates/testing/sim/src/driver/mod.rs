@@ -41,6 +41,7 @@ use crate::checkers::rejected_node::RejectedNodeChecker;
 use crate::checkers::restart::RestartChecker;
 use crate::checkers::tiered::TieredChecker;
 use crate::faults::disaster::Disaster;
+use crate::faults::log_damage::DamageStep;
 use crate::faults::schedule::Fault;
 use crate::faults::tiered::Step;
 use crate::faults::{Faults, FollowUp};
@@ -82,6 +83,7 @@ pub(crate) enum Event {
     Store(Arrival),
     Fault(Fault),
     Tiered(Step),
+    Damage(DamageStep),
     FollowUp(NodeId, FollowUp),
     Check,
 }
@@ -277,6 +279,7 @@ impl Simulation {
             Event::Store(arrival) => return self.store_receives(arrival),
             Event::Fault(fault) => self.begin_fault(fault),
             Event::Tiered(step) => return self.advance_tiered_fault(step),
+            Event::Damage(step) => self.run_damage_step(step),
             Event::FollowUp(id, follow_up) => self.follow_up(id, follow_up),
             Event::Check => return self.check(),
         }

@@ -60,9 +60,7 @@ impl Disaster {
     pub(crate) fn of_seed(seed: u64, profile: Profile, topology: Topology) -> Self {
         let is_possible = matches!(profile, Profile::Cluster { .. })
             && !topology.is_changing
-            && topology.load.is_none()
-            // A disaster may destroy the only intact copy of a damaged batch.
-            && !topology.edge_cases.has_log_damage;
+            && topology.load.is_none();
         if is_possible && Rng::new(seed ^ 0x0072_6563_6f76_6572).chance(1, 6) {
             Self::Planned
         } else {

@@ -95,7 +95,7 @@ impl Simulation {
             rejection::add(&mut faults, self.topology, &mut self.rng);
         }
         if self.topology.edge_cases.has_log_damage {
-            log_damage::add(&mut faults, self.topology, &mut self.rng);
+            self.schedule_log_damage(&mut faults);
         }
         for (at, fault) in faults {
             self.faults.until = self.faults.until.max(at + AFTERMATH);

@@ -198,7 +198,7 @@ fn read_again(
             found
         }
         Ok(ScrubStart::Gone) => Recheck::Gone,
-        Ok(ScrubStart::Unavailable(_)) | Err(_) => Recheck::Unknown,
+        Ok(ScrubStart::Missing | ScrubStart::Unavailable(_)) | Err(_) => Recheck::Unknown,
     }
 }
 

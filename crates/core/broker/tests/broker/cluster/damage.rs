@@ -40,6 +40,14 @@ impl Cluster {
         self.disks[id as usize - 1].put(path, &bytes);
     }
 
+    /// Deletes the segment of `t` at `base` with its indexes.
+    fn remove_segment(&self, id: i32, base: i64) {
+        let (disk, prefix) = (&self.disks[id as usize - 1], format!("/data/t-0/{base:020}."));
+        for path in disk.tree().into_iter().filter(|path| path.starts_with(&prefix)) {
+            disk.remove_file(Path::new(&path)).unwrap();
+        }
+    }
+
     /// Reads from a broker as a consumer does. Returns the batches, and the error at which they have ended.
     fn consume_from(&mut self, id: i32) -> (Vec<u8>, i16) {
         let (mut offset, mut batches, mut error) = (0, Vec::new(), 0);
@@ -150,10 +158,7 @@ fn a_gap_is_not_skipped_while_a_replica_outside_the_isr_may_have_its_records() {
     cluster.until(|cluster| cluster.isr("t") == [2], "without the follower");
     cluster.node(2).broker.shut_down();
     cluster.kill(2);
-    let is_first_segment = |path: &String| path.starts_with(&format!("/data/t-0/{:020}.", 0));
-    for path in cluster.disks[1].tree().into_iter().filter(is_first_segment) {
-        cluster.disks[1].remove_file(Path::new(&path)).unwrap();
-    }
+    cluster.remove_segment(2, 0);
     cluster.start_node(2);
     cluster.until(|cluster| cluster.leader("t") == 2, "led");
     assert_eq!(cluster.consume_from(2), (Vec::new(), ErrorCode::KafkaStorageError.code()));
@@ -198,10 +203,7 @@ fn an_only_replica_skips_no_segment_that_is_lost_with_its_indexes() {
     cluster.node(2).broker.shut_down();
     cluster.kill(2);
     let prefix = cluster.segments(2).swap_remove(0).1;
-    let is_second_segment = |path: &String| path.starts_with(&format!("/data/t-0/{:020}.", 3));
-    for path in cluster.disks[1].tree().into_iter().filter(is_second_segment) {
-        cluster.disks[1].remove_file(Path::new(&path)).unwrap();
-    }
+    cluster.remove_segment(2, 3);
     cluster.start_node(2);
     cluster.until(|cluster| cluster.leader("t") == 2, "led");
     assert!(cluster.consume_from(2) == (prefix, ErrorCode::CorruptMessage.code()));
@@ -216,4 +218,62 @@ fn a_bad_sector_is_rewritten_from_another_replica() {
     assert!(cluster.log_bytes(3) == original);
     cluster.run_for(2000);
     assert_eq!((cluster.repair_count(3), cluster.issues(3, "corrupt-batch")), (1, Vec::new()));
+}
+
+#[test]
+fn a_first_segment_that_is_lost_in_a_crash_does_not_pass_for_retention() {
+    let mut cluster = start(&BROKERS);
+    let original = cluster.log_bytes(2);
+    cluster.kill(2);
+    cluster.remove_segment(2, 0);
+    cluster.start_node(2);
+    cluster.until(|cluster| cluster.isr("t").len() == 3, "in sync");
+    assert!(cluster.consume_from(2) == (original, 0));
+    assert_eq!(BROKERS.map(|id| cluster.log_start(id, "t")), [0; 3]);
+}
+
+#[test]
+fn a_segment_that_is_deleted_beneath_a_running_broker_returns() {
+    let mut cluster = start(&[2, 3]);
+    let original = cluster.log_bytes(2);
+    cluster.kill(2);
+    cluster.start_node(2);
+    cluster.until(|cluster| cluster.isr("t").len() == 2, "in sync");
+    cluster.remove_segment(2, 3);
+    assert!(cluster.consume_from(2) == (original.clone(), 0));
+    assert!(cluster.log_bytes(2) == original);
+}
+
+#[test]
+fn an_only_replica_writes_a_deleted_segment_again_that_it_still_has_open() {
+    let mut cluster = start(&[2]);
+    let original = cluster.log_bytes(2);
+    cluster.remove_segment(2, 9);
+    cluster.configure((4, "2"), &[("ottla.log.scrub.interval.ms", "1000")]);
+    cluster.run_for(25_000);
+    assert!(cluster.log_bytes(2) == original);
+    assert_eq!(cluster.produce(2, "t", "later"), Some((0, RECORDS)));
+}
+
+#[test]
+fn deleted_records_stay_deleted_without_the_log_start_checkpoint() {
+    const FILE: &str = "/data/log-start-offset-checkpoint";
+    let faults: [fn(&MemDisk); 3] = [
+        |disk| disk.remove_file(Path::new(FILE)).unwrap(),
+        |disk| disk.put(FILE, &[0; 40]),
+        |disk| {
+            let text = String::from_utf8(disk.get(FILE).unwrap()).unwrap();
+            disk.put(FILE, text.replacen("t 0 2", "t 0 0", 1).as_bytes());
+        },
+    ];
+    for (row, fault) in faults.into_iter().enumerate() {
+        let mut cluster = start(&[2]);
+        assert_eq!(cluster.delete_records(2, "t", 2), (0, 2));
+        cluster.run_for(61_000);
+        cluster.kill(2);
+        fault(&cluster.disks[1]);
+        cluster.start_node(2);
+        cluster.until(|cluster| cluster.leader("t") == 2, "led");
+        assert_eq!(cluster.log_start(2, "t"), 2, "fault {row}");
+    }
 }
