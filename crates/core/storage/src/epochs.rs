@@ -149,6 +149,42 @@ fn parse_line(line: &str) -> Option<EpochEntry> {
         .then_some(EpochEntry { epoch: LeaderEpoch(epoch), start_offset: Offset(offset) })
 }
 
+/// Collects the leader epochs of consecutive batches. No checksum covers them.
+#[derive(Default)]
+pub(crate) struct ObservedEpochs(Vec<Run>);
+
+/// Consecutive batches with the same leader epoch.
+struct Run {
+    first: EpochEntry,
+    is_one_batch: bool,
+}
+
+impl ObservedEpochs {
+    pub(crate) fn add(&mut self, epoch: LeaderEpoch, start_offset: Offset) {
+        match self.0.last_mut() {
+            Some(run) if run.first.epoch == epoch => run.is_one_batch = false,
+            _ => self.0.push(Run { first: EpochEntry { epoch, start_offset }, is_one_batch: true }),
+        }
+    }
+
+    /// Leaves out each single batch whose epoch does not lie between its neighbors'. Its verification then fails.
+    pub(crate) fn into_cache(self) -> EpochCache {
+        let mut epochs = EpochCache::default();
+        for (at, run) in self.0.iter().enumerate() {
+            let EpochEntry { epoch, start_offset } = run.first;
+            let (before, after) = (epochs.latest(), self.0.get(at + 1).map(|it| it.first.epoch));
+            let is_lowered = before.is_some_and(|before| epoch < before);
+            let is_raised = after.is_some_and(|after| epoch > after && before <= Some(after));
+            if !run.is_one_batch || !(is_lowered || is_raised) {
+                epochs.assign(epoch, start_offset);
+            } else if let (None, Some(after)) = (before, after) {
+                epochs.assign(after, start_offset);
+            }
+        }
+        epochs
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -209,5 +245,22 @@ mod tests {
         assert_eq!(epochs, cache(&[(2, 5), (4, 10), (5, 15)]));
         assert!(!epochs.assign(LeaderEpoch(5), Offset(15)));
         assert!(!epochs.assign(LeaderEpoch(5), Offset(16)), "a later batch of the same epoch");
+    }
+
+    #[test]
+    fn one_wrong_epoch_does_not_erase_the_others() {
+        for (batches, expected) in [
+            ([1, 1, 99, 1, 2], [(1, 0), (2, 4)]),
+            ([1, 2, 2, 0, 2], [(1, 0), (2, 1)]),
+            ([99, 1, 1, 2, 2], [(1, 0), (2, 3)]),
+        ] {
+            let mut observed = ObservedEpochs::default();
+            for (offset, epoch) in (0..).zip(batches) {
+                observed.add(LeaderEpoch(epoch), Offset(offset));
+            }
+            let epochs = observed.into_cache();
+            let found = epochs.entries().iter().map(|it| (it.epoch.0, it.start_offset.0));
+            assert_eq!(Vec::from_iter(found), expected, "{batches:?}");
+        }
     }
 }

@@ -20,7 +20,7 @@ pub use self::copy::{SegmentAudit, SegmentCopy, SegmentIndexes};
 pub(crate) use self::repair::REMOTE_START_FILE;
 pub use self::retention::RetentionWait;
 pub(crate) use self::start_marker::parse_start_marker;
-use crate::epochs::EpochCache;
+use crate::epochs::{EpochCache, ObservedEpochs};
 use crate::error::{Context, StorageError};
 use crate::flush::{epoch_path, replace};
 use crate::location::ext;
@@ -374,7 +374,7 @@ impl Log {
         &self,
         end: Offset,
     ) -> Result<Option<EpochCache>, StorageError> {
-        let mut epochs = EpochCache::default();
+        let mut observed = ObservedEpochs::default();
         let segments = self.segments.iter().skip(self.segment_at(self.log_start));
         for segment in segments.filter(|segment| segment.base < end && segment.size > 0) {
             let (file, path) = (segment.file(&self.loc)?, self.loc.path(segment.base, ext::LOG));
@@ -391,9 +391,10 @@ impl Log {
                 if entry.leader_epoch < LeaderEpoch(0) && self.is_tiered() {
                     return Ok(None);
                 }
-                epochs.assign(entry.leader_epoch, entry.base_offset);
+                observed.add(entry.leader_epoch, entry.base_offset);
             }
         }
+        let mut epochs = observed.into_cache();
         epochs.truncate_from_start(self.log_start);
         Ok(Some(epochs))
     }

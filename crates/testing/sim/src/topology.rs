@@ -361,8 +361,12 @@ impl Topology {
 
     /// The `cleanup.policy` of a cluster's topic. A coordinator's topic counts as compacted only if it rolls segments.
     pub(crate) fn cleanup(&self, topic: &str) -> CleanupPolicy {
+        // An append rolls a segment whose first batch is unreadable or corrupt.
+        let EdgeCases { expires_deletes, has_read_errors, has_log_damage, .. } = self.edge_cases;
         match topic {
-            GROUPS | TRANSACTIONS if self.edge_cases.expires_deletes => CleanupPolicy::Compact,
+            GROUPS | TRANSACTIONS if expires_deletes || has_read_errors || has_log_damage => {
+                CleanupPolicy::Compact
+            }
             TOPIC => self.traffic.cleanup,
             JOURNAL => self.journal_cleanup,
             _ => self.competitor(topic).map(|it| it.cleanup).unwrap_or_default(),

@@ -366,7 +366,15 @@ impl MetadataQuorum {
         }
         self.maybe_heal(now);
         self.maybe_scrub(now.monotonic);
+        if self.synced_end.begin_sync(now.monotonic) {
+            self.runtime.submit(QuorumJob::SyncEvidence);
+        }
         self.state.lock().next_step().min(watch)
+    }
+
+    /// Runs [`QuorumJob::SyncEvidence`].
+    pub(crate) fn run_evidence_sync(&self) {
+        self.synced_end.sync(self.runtime.monotonic());
     }
 
     /// Runs [`QuorumJob::SnapshotMetadata`].

@@ -205,6 +205,8 @@ pub(crate) enum QuorumJob {
     SnapshotMetadata,
     /// Verifies the metadata files, and replaces damaged ones with a snapshot.
     ScrubMetadata,
+    /// Syncs the file that records up to where the metadata log was synced.
+    SyncEvidence,
     /// Publishes the committed metadata image, and completes the requests that wait for it.
     PublishMetadata,
     /// Feeds one input, such as a vote request, to the Raft state machine.

@@ -2,7 +2,7 @@
 //! a power failure can leave anything above that position, and changes nothing below it.
 //!
 //! The file is written after each fsync of the log, and durably removed before each truncation, so it never claims too
-//! much. It is synced only at shutdown and after a repair. A stale, torn or missing file proves less or nothing, and
+//! much. No commit waits for its own fsync, which follows in the background. A stale, torn or missing file proves less or nothing, and
 //! damage above its position then passes for a torn write.
 //!
 //! Kafka and earlier releases truncate the log without updating the file. It therefore has the name of a partial
@@ -15,8 +15,10 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use ottla_protocol::ids::{LeaderEpoch, Offset};
+use ottla_locks::Mutex;
+use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset};
 use ottla_protocol::records::crc32c;
 use ottla_raft::{LogPosition, Quorum};
 use ottla_storage::dirs::files;
@@ -26,6 +28,9 @@ use super::QuorumError;
 
 /// Kafka parses the offset and the epoch of each partial snapshot's name.
 pub(super) const FILE: &str = "00000000000000000000-0000000000-synced-end.checkpoint.part";
+
+/// The shortest time between two background fsyncs of the file.
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The content of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +48,10 @@ pub(super) struct SyncedEndFile {
     must_sync: AtomicBool,
     /// Whether a truncation has begun and not completed. The log's end is then unknown.
     is_withdrawn: AtomicBool,
+    /// Whether the file has changed since its last fsync.
+    is_unsynced: AtomicBool,
+    /// The earliest time of the next background fsync; never while one is queued or runs.
+    next_sync: Mutex<Monotonic>,
 }
 
 impl SyncedEnd {
@@ -77,7 +86,34 @@ impl SyncedEnd {
 impl SyncedEndFile {
     /// After `has_lost_records`, the first write is durable: the old position could contradict the fetched records.
     pub(super) fn new(disk: Arc<dyn Disk>, dir: PathBuf, has_lost_records: bool) -> Self {
-        Self { disk, dir, must_sync: has_lost_records.into(), is_withdrawn: false.into() }
+        Self {
+            disk,
+            dir,
+            must_sync: has_lost_records.into(),
+            is_withdrawn: false.into(),
+            is_unsynced: false.into(),
+            next_sync: Mutex::default(),
+        }
+    }
+
+    /// Whether the caller must submit the job that calls [`Self::sync`].
+    pub(super) fn begin_sync(&self, now: Monotonic) -> bool {
+        let mut next_sync = self.next_sync.lock();
+        let is_due = now >= *next_sync && self.is_unsynced.swap(false, Ordering::Relaxed);
+        if is_due {
+            *next_sync = Monotonic::NEVER;
+        }
+        is_due
+    }
+
+    /// Syncs the file, unless a truncation has removed it.
+    pub(super) fn sync(&self, now: Monotonic) {
+        let file = self.disk.open(&self.dir.join(FILE), OpenMode::ReadWrite);
+        let synced = file.and_then(|file| file.sync()).and_then(|()| self.disk.sync_dir(&self.dir));
+        if let Err(error) = synced {
+            tracing::debug!("failed to sync the synced end of the metadata log: {error}");
+        }
+        *self.next_sync.lock() = now.plus(SYNC_INTERVAL);
     }
 
     /// Records the end of a synced log. A failure only leaves older evidence.
@@ -124,6 +160,8 @@ impl SyncedEndFile {
             file.sync()?;
             self.disk.sync_dir(&self.dir)?;
             self.must_sync.store(false, Ordering::Relaxed);
+        } else {
+            self.is_unsynced.store(true, Ordering::Relaxed);
         }
         Ok(())
     }

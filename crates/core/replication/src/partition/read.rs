@@ -8,7 +8,8 @@ use ottla_metadata::Demand;
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_runtime::wait::lock_and_wake;
 use ottla_storage::{
-    AbortedTxn, Audience, ColdRead, Log, LogReader, LogSlice, ReadError, StorageError,
+    AbortedTxn, Audience, ColdRead, Damage, DamageKind, Log, LogReader, LogSlice, ReadError,
+    StorageError,
 };
 
 use super::{LockedPartition, Offsets, Partition, PartitionError, State};
@@ -166,7 +167,7 @@ impl LockedPartition<'_> {
                     };
                     Ok((Some(slice), aborted))
                 });
-        match result {
+        match result.map_err(|error| as_damage_at(read.offset, error)) {
             Ok((slice, aborted)) => Ok(ReadOutcome { offsets, slice, aborted, cold: None }),
             Err(ReadError::Storage(StorageError::Cold(cold))) => {
                 Ok(ReadOutcome { cold: Some(cold), ..ReadOutcome::nothing(offsets) })
@@ -378,4 +379,11 @@ impl Partition {
             rejected => PartitionError::Read(rejected),
         }
     }
+}
+
+/// The search for a verified batch can come to a corrupt header before it. That needs a repair too.
+fn as_damage_at(offset: Offset, error: ReadError) -> ReadError {
+    let ReadError::Storage(StorageError::Corrupt { path, what }) = error else { return error };
+    let damage = Damage { path, position: 0, offset, kind: DamageKind::Batch, what };
+    StorageError::Damaged(Box::new(damage)).into()
 }

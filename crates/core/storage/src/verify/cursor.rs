@@ -149,7 +149,7 @@ impl Cursor {
         let after = self.offset_after(&next);
         let fault =
             checksum.err().or_else(|| self.offset_error(&entry, after)).map(Fault::of_batch);
-        let Some(fault) = fault.or_else(|| self.epoch_fault(&entry, &next, listed_epoch?)) else {
+        let Some(fault) = fault.or_else(|| self.epoch_fault(&entry, &next, epochs)) else {
             self.pass(position, &entry);
             return Ok(Ok(entry));
         };
@@ -187,11 +187,15 @@ impl Cursor {
         })
     }
 
-    /// Judges a batch whose leader epoch is not the `listed` one. If a neighbor agrees with it, the checkpoint is wrong.
-    fn epoch_fault(&mut self, entry: &Entry, next: &Step, listed: LeaderEpoch) -> Option<Fault> {
-        let own = entry.leader_epoch;
-        let is_continued = matches!(next, Step::Entry { entry, .. } if entry.leader_epoch == own);
-        if is_continued || self.previous_epoch == Some(own) {
+    /// Judges a batch whose leader epoch may not be the listed one. If a neighbor contradicts the checkpoint in the same
+    /// way, the checkpoint is wrong.
+    fn epoch_fault(&mut self, entry: &Entry, next: &Step, epochs: &EpochCache) -> Option<Fault> {
+        let (own, listed) = (entry.leader_epoch, contradicting_epoch(epochs, entry)?);
+        let agrees = |other: &Entry| {
+            other.leader_epoch == own && contradicting_epoch(epochs, other).is_some()
+        };
+        let is_continued = matches!(next, Step::Entry { entry, .. } if agrees(entry));
+        if is_continued || (self.has_wrong_epochs && self.previous_epoch == Some(own)) {
             self.has_wrong_epochs = true;
             return None;
         }

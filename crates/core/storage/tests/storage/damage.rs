@@ -372,3 +372,18 @@ fn a_wrong_digit_voids_the_high_watermarks_and_the_cleaner_offsets() {
         assert!(found.offsets.is_empty() && found.damage.is_some(), "{name}");
     }
 }
+
+#[test]
+fn a_batch_that_takes_the_leader_epoch_of_its_neighbor_is_suspect() {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let mut batches = [0, 1, 2, 3].map(|offset| placed(offset, "v"));
+    batches[2..].iter_mut().for_each(|batch| batch[15] += 1);
+    disk.put(segment_path(0), &batches.concat());
+    open(&disk, &one_segment(), unclean(Offset(0))).unwrap().0.close(at(0)).unwrap();
+    for (offset, change) in [(1, 1), (2, -1)] {
+        let disk = disk.crash_keep_all();
+        change_batch(&disk, offset, |batch| batch[15] = batch[15].wrapping_add_signed(change));
+        let log = open_verifying(&disk, one_segment(), clean());
+        assert_eq!(first_damage(&log).unwrap().damage.offset, Offset(offset));
+    }
+}

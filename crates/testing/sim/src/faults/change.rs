@@ -49,3 +49,9 @@ impl Change {
         }
     }
 }
+
+/// Returns the offset after the last batch of a segment; 0 if it has none.
+pub(super) fn end_offset(segment: &[u8]) -> i64 {
+    let last = ottla_protocol::records::batches(segment).map_while(Result::ok).last();
+    last.map_or(0, |batch| batch.header().next_offset().0)
+}

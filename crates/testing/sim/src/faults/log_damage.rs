@@ -17,6 +17,7 @@ use super::Faults;
 use super::change::Change;
 use super::schedule::{Fault, FaultKind};
 use crate::Mutation;
+use crate::driver::storage::BatchKey;
 use crate::driver::{Event, Simulation};
 use crate::model::{JOURNAL, PartitionId, TOPIC};
 use crate::time::SECOND;
@@ -238,6 +239,17 @@ impl Simulation {
         // The guarantee covers only bytes that change 30 s after their verification, so let that time pass.
         if let Some(replica) = self.replica(BrokerId(victim.node as i32), victim.id) {
             replica.forget_verified_batches();
+        }
+        if offsets.end == i64::MAX {
+            // The replica may lose its end, which matters if an unclean recovery stops waiting for the others.
+            let (topic, index, offset) = (victim.topic.clone(), victim.id.1, offsets.start);
+            self.invariants.damaged.insert(BatchKey {
+                topic,
+                index,
+                offset,
+                leader_epoch: 0,
+                crc: 0,
+            });
         }
         self.model.disk_fault = true;
         self.faults.log_damage.push(LogDamage { node: victim.node, partition: victim.id, offsets });

@@ -5,7 +5,7 @@ use std::path::Path;
 use ottla_storage::Disk;
 use ottla_storage::dirs::METADATA_LOG;
 
-use super::change::Change;
+use super::change::{Change, end_offset};
 use crate::driver::Simulation;
 use crate::driver::machine::Machine;
 use crate::topology::NodeId;
@@ -38,9 +38,11 @@ impl Simulation {
         let suffix = *self.rng.pick(&[".log", ".log", ".checkpoint"]);
         let mut paths = files(suffix);
         paths.retain(|path| disk.get(path).is_some_and(|bytes| !bytes.is_empty()));
-        if paths.is_empty()
-            || !files(EVIDENCE).iter().filter_map(|it| disk.get(it)).any(|it| is_evidence(&it))
-        {
+        // A power failure may leave the evidence a second behind the log, and the node then knows only a part of its loss.
+        let log_end =
+            files(".log").iter().filter_map(|it| disk.get(it)).map(|it| end_offset(&it)).max();
+        let known_end = files(EVIDENCE).iter().find_map(|it| synced_end(&disk.get(it)?));
+        if paths.is_empty() || known_end.is_none() || known_end < log_end {
             return;
         }
         let path = self.rng.pick(&paths).clone();
@@ -81,10 +83,11 @@ impl Simulation {
     }
 }
 
-/// Whether the content of that file has a position and its checksum. A power failure may leave it torn.
-fn is_evidence(content: &[u8]) -> bool {
+/// Returns the offset in that file, if it has a position and its checksum. A power failure may leave it torn.
+fn synced_end(content: &[u8]) -> Option<i64> {
     let text = String::from_utf8_lossy(content);
-    let Some((fields, checksum)) = text.rsplit_once(' ') else { return false };
-    let end = fields.split(' ').next().and_then(|end| end.parse::<i64>().ok());
-    end > Some(0) && checksum == format!("{:08x}\n", ottla_protocol::crc32c(fields.as_bytes()))
+    let (fields, checksum) = text.rsplit_once(' ')?;
+    let end = fields.split(' ').next()?.parse().ok()?;
+    let is_intact = checksum == format!("{:08x}\n", ottla_protocol::crc32c(fields.as_bytes()));
+    (end > 0 && is_intact).then_some(end)
 }

@@ -21,6 +21,7 @@ impl fmt::Debug for Job {
                 QuorumJob::PlanHealing(task) => write!(f, "step the quorum: {task:?}"),
                 QuorumJob::ChangeVoters(change, ..) => write!(f, "change the voters: {change:?}"),
                 QuorumJob::FollowMetadata(_) => f.write_str("follow metadata"),
+                QuorumJob::SyncEvidence => f.write_str("sync the synced end of the metadata log"),
                 QuorumJob::Delete(_) => f.write_str("delete segments"),
             },
             Work::Liveness(probe) => write!(f, "{probe:?}"),

@@ -67,7 +67,7 @@ impl Job {
                 | QuorumJob::ScrubMetadata => JobQueue::Metadata,
                 // A plan can take seconds, so it must not share a queue with votes.
                 QuorumJob::PlanHealing(_) => JobQueue::Reports,
-                QuorumJob::Delete(_) => JobQueue::Background,
+                QuorumJob::Delete(_) | QuorumJob::SyncEvidence => JobQueue::Background,
             },
             Work::Liveness(_) => JobQueue::Quorum,
             Work::Log(job) => match job {

@@ -48,6 +48,7 @@ impl Broker {
                 self.quorum.run_follow(followed);
                 self.env().schedule_control(self.tick_lifecycle());
             }
+            QuorumJob::SyncEvidence => self.quorum.run_evidence_sync(),
             QuorumJob::Delete(work) => self.logs.deleter.delete_segments(work),
         }
     }

@@ -377,3 +377,17 @@ fn a_running_only_voter_heals_within_an_hour() {
     let restarted = Node::start(&disk.crash_drop_all()).unwrap();
     assert!(restarted.broker.image().topic("t").is_some());
 }
+
+#[test]
+fn an_only_voter_notices_damage_after_a_power_failure() {
+    let disk = formatted();
+    let node = Node::start_with(&disk, &[(SNAPSHOT_BYTES, NEVER)]).unwrap();
+    node.connect().call(&node, 5, &creation("new"));
+    for _ in 0..5 {
+        node.pass(1000);
+    }
+    let disk = disk.crash_drop_all();
+    flip_in_last_batch(&disk, RECORD);
+    let error = Node::prepare(&disk, &[], usize::MAX).map(drop).unwrap_err();
+    assert!(error.to_string().contains("ottla storage recover"), "{error}");
+}

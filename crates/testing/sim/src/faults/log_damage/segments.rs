@@ -9,6 +9,7 @@ use ottla_storage::checkpoint;
 
 use super::{LogDamage, Victim};
 use crate::driver::Simulation;
+use crate::faults::change::end_offset;
 use crate::topology::NodeId;
 
 impl Victim {
@@ -104,10 +105,6 @@ fn is_moved_into_gap(original: &[u8], changed: &[u8]) -> bool {
         && before.len() == after.len()
         && before.last() == after.last()
         && after.is_sorted_by(|left, right| left.end <= right.start)
-}
-
-fn end_offset(segment: &[u8]) -> i64 {
-    batches(segment).map_while(Result::ok).last().map_or(0, |it| it.header().next_offset().0)
 }
 
 /// Returns the offsets from the first to the last batch of a segment that differs in `changed`.
