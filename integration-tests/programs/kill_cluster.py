@@ -249,6 +249,7 @@ def main():
         differ = list(differences(cluster, to_compare))
         for problem in differ:
             print(f"FAIL kill-cluster: {problem}")
+        health.expect_no_damage(cluster)
         problems = [*found, *differ]
         print(f"{'FAIL' if problems else 'PASS'} kill-cluster: {faults} faults, {work.summary()}")
         return 1 if problems else 0

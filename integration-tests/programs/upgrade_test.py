@@ -109,4 +109,5 @@ def main() -> int:
         verdicts = [passes("group-types", lambda: workloads.check_group_types(address))]
         verdicts += [passes(name, workload.verify) for name, workload in running.items()]
         verdicts.append(passes("replicas-are-identical", lambda: health.stop_and_compare(cluster)))
+        verdicts.append(passes("no-false-alarms", lambda: health.expect_no_damage(cluster)))
     return 0 if all(verdicts) else 1

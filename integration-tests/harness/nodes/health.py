@@ -1,5 +1,6 @@
 """Checks of a whole cluster: in-sync replicas, voters, preferred leaders and identical logs."""
 
+import re
 import time
 from collections.abc import Callable, Collection
 
@@ -12,6 +13,9 @@ from harness.waiting import eventually
 
 # Longer than the sessions and transactions of the client programs.
 EXPIRY_SECONDS = 10
+DAMAGE = re.compile(r"has a corrupt batch|is damaged|is corrupt|wrong checksum|checksum is wrong|checkpoint is wrong|"
+                    r"repaired (offsets|a page|the leader epochs)|failed to repair|with a new copy|as it is, although|"
+                    r"restored the deleted files|rewrote the damaged|from its batches|has lost the synced")
 
 
 def wait_for(problems: Callable[[], list[str]], seconds: float) -> None:
@@ -67,3 +71,10 @@ def _partitions_where(cluster: Cluster, is_wrong: Callable[[PartitionMetadata], 
         if found:
             return found
     return []
+
+
+def expect_no_damage(cluster: Cluster) -> None:
+    """No node may have logged damage or a repair, in any of its runs."""
+    alarms = [f"node {node.id}: {line}" for node in cluster.nodes
+              for line in node.log.read_text(errors="replace").splitlines() if DAMAGE.search(line)]
+    assert alarms == [], "false alarms"

@@ -217,7 +217,7 @@ def quorum_loss(site):
     for node in (12, 13, NEW_CONTROLLER):
         site.kill(node)
     until("quorum loss is reported", lambda: "o active controller" in site.run("ottla cluster health", status=1), 60)
-    show, execute, elect = site.steps("DISASTER-RECOVERY", "Continue with one controller")
+    show, execute, elect = site.steps("reference/recovery", "Continue with one controller")
     site.run(f"{show}{execute}ottla cluster health --wait\n{elect}", on=11)
     assert site.voters() == [11]
     # The partition has a leader, so the election must change nothing.

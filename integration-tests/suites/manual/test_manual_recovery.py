@@ -120,7 +120,7 @@ def test_one_controller_continues():
     with running() as site:
         site.write_records()
         site.lose_disks([2, 3])
-        show, execute, elect = site.steps(RECOVERY, "Continue with one controller")
+        show, execute, elect = site.steps("reference/recovery", "Continue with one controller")
         site.run(show + execute, on=1)
         eventually("the lost brokers are down", lambda: len(re.findall(r"(?m)^ *[23] +down", site.health())), 2, 60)
         site.run(elect)
@@ -138,7 +138,7 @@ def test_a_node_that_missed_a_recovery_accepts_the_loss():
         site.run("ottla topic produce orders missed")
         site.run("systemctl start --no-block ottla", on=3)
         until("node 3 notices the divergence", (site.home(3) / "data" / "__cluster_metadata-0" / "controller-diverged").exists, 60)
-        move, copy, start = site.steps(RECOVERY, "Accept the loss")
+        move, copy, start = site.steps("reference/recovery", "Accept the loss")
         site.run(move, on=3)
         site.run(copy.replace("node-1", f"node-{site.quorum('LeaderId')}"))
         site.run(start, on=3)

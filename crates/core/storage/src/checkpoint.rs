@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
+use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Offset, PartitionIndex};
 
 use crate::dirs::{DirsError, files};
@@ -38,6 +39,8 @@ const WITH_FILE_CHECKSUM: [&str; 3] = [RECOVERY_POINT, HIGH_WATERMARK, CLEANER];
 pub const GAPLESS_PREFIX: &str = "ottla:gapless:";
 /// The prefix of the topic in an entry of [`RECOVERY_POINT`] that repeats an entry of [`LOG_START`], a few seconds later.
 pub const LOG_START_PREFIX: &str = "ottla:start:";
+/// The prefix of the topic in an entry of [`RECOVERY_POINT`] that holds the [`fingerprint`] of a log's topic id.
+pub const TOPIC_ID_PREFIX: &str = "ottla:id:";
 
 /// Offsets by topic and partition.
 pub type Offsets = BTreeMap<(String, PartitionIndex), Offset>;
@@ -56,6 +59,8 @@ pub struct Checkpoint {
     pub gapless: Offsets,
     /// Likewise, the entries with the [`LOG_START_PREFIX`].
     pub log_starts: Offsets,
+    /// Likewise, the entries with the [`TOPIC_ID_PREFIX`].
+    pub topic_ids: Offsets,
     /// Whether the file has a correct checksum of all its entries, so that this release was the last to write it.
     pub is_verified: bool,
 }
@@ -151,13 +156,14 @@ fn verify(name: &str, mut entries: Offsets) -> Result<Checkpoint, String> {
         Offsets::from_iter(renamed.filter(|_| is_verified))
     };
     let (gapless, log_starts) = (take_evidence(GAPLESS_PREFIX), take_evidence(LOG_START_PREFIX));
+    let topic_ids = take_evidence(TOPIC_ID_PREFIX);
     let (checksums, offsets): (Offsets, Offsets) =
         entries.into_iter().partition(|((topic, _), _)| topic.starts_with(CHECKSUM_PREFIX));
     let (offsets, corrupt) = offsets.into_iter().partition(|((topic, index), offset)| {
         checksums.is_empty()
             || checksums.get(&(checksum_key(topic), *index)) == Some(&checksum(*offset))
     });
-    Ok(Checkpoint { offsets, damage: None, corrupt, gapless, log_starts, is_verified })
+    Ok(Checkpoint { offsets, damage: None, corrupt, gapless, log_starts, topic_ids, is_verified })
 }
 
 /// Returns the checksum of the entries in the order of their names. As in [`parse`], a repeated name keeps its last offset.
@@ -166,6 +172,12 @@ fn file_checksum<'a>(entries: impl Iterator<Item = (&'a str, PartitionIndex, Off
         BTreeMap::from_iter(entries.map(|(topic, index, offset)| ((topic, index), offset)));
     let text = render(sorted.into_iter().map(|((topic, index), offset)| (topic, index, offset)));
     Offset(ottla_protocol::crc32c(text.as_bytes()).into())
+}
+
+/// Returns a number that tells a topic from others with the same name.
+#[must_use]
+pub fn fingerprint(topic_id: Uuid) -> Offset {
+    Offset(ottla_protocol::crc32c(&topic_id.0).into())
 }
 
 fn checksum_key(topic: &str) -> String {

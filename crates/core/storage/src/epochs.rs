@@ -3,6 +3,8 @@
 
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 
+use crate::checkpoint::parse_lines;
+
 /// A leader epoch and its start offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEntry {
@@ -26,23 +28,10 @@ impl EpochCache {
     /// # Errors
     /// The text is malformed; the error names the line.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let mut lines = text.lines();
-        let Some(version) = lines.next() else { return Ok(Self::default()) };
-        if version.trim() != "0" {
-            return Err(format!("unsupported version {version:?} in line 1, expected 0"));
-        }
-        let count: usize = lines
-            .next()
-            .and_then(|line| line.trim().parse().ok())
-            .ok_or("line 2 is not the number of entries")?;
+        let entries = parse_lines(text, "epoch offset", parse_line).map_err(|it| it.to_string())?;
         let mut cache = Self::default();
-        for (number, line) in lines.enumerate().take_while(|(_, line)| !line.is_empty()) {
-            let entry = parse_line(line)
-                .ok_or_else(|| format!("line {} is not \"epoch offset\": {line:?}", number + 3))?;
+        for entry in entries {
             cache.assign(entry.epoch, entry.start_offset);
-            if number >= count {
-                return Err(format!("more entries than the {count} that line 2 declares"));
-            }
         }
         Ok(cache)
     }
@@ -245,6 +234,14 @@ mod tests {
         assert_eq!(epochs, cache(&[(2, 5), (4, 10), (5, 15)]));
         assert!(!epochs.assign(LeaderEpoch(5), Offset(15)));
         assert!(!epochs.assign(LeaderEpoch(5), Offset(16)), "a later batch of the same epoch");
+    }
+
+    #[test]
+    fn a_shortened_checkpoint_is_rejected() {
+        let text = "0\n2\n3 0\n4 59\n";
+        for len in 1..text.len() {
+            assert!(EpochCache::parse(&text[..len]).is_err(), "{len}");
+        }
     }
 
     #[test]

@@ -77,7 +77,7 @@ pub use read::{LogReader, LogSlice, is_exhausted_at};
 pub use recovery::RecoveryReport;
 pub use renames::NamesWork;
 pub use repair::{RepairStatus, SegmentRepair};
-pub use scrub::{BatchLocation, CorruptBatch, Recheck, ScrubStart, SegmentScrub};
+pub use scrub::{BatchLocation, CorruptBatch, Identity, Recheck, ScrubStart, SegmentScrub};
 pub use search::FoundTimestamp;
 pub use tiered::{
     RemoteState, RetentionWait, SegmentAudit, SegmentCopy, SegmentIndexes, SegmentSummary,

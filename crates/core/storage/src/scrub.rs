@@ -1,5 +1,6 @@
 //! Verifies the stored batches of a segment and its indexes, without the partition's lock.
 
+mod identity;
 mod index_audit;
 
 use std::io;
@@ -11,6 +12,7 @@ use ottla_protocol::crc32c;
 use ottla_protocol::ids::Offset;
 use ottla_protocol::records::{BATCH_HEADER_LEN, correct_empty_batch};
 
+pub use self::identity::Identity;
 use self::index_audit::IndexAudit;
 use crate::disk::{DiskFile, OpenMode};
 use crate::epochs::EpochCache;

@@ -2,7 +2,8 @@
 //!
 //! A non-voter therefore syncs its metadata log before it creates a replica. This does not cover a log directory
 //! that was offline, which may still hold the logs of deleted topics. Nor does it cover a power failure between the
-//! moments at which the metadata log gets a topic's deletion and the broker removes that topic's log.
+//! moments at which the metadata log gets a topic's deletion and the broker removes that topic's log. For those,
+//! the recovery point checkpoint has a fingerprint of each log's topic id.
 
 use std::collections::BTreeMap;
 

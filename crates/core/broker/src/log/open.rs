@@ -245,10 +245,12 @@ impl LogManager {
             Err(dirs::DirsError::Malformed { .. }) => None,
             read => read?.map(|metadata| metadata.topic_id),
         };
+        let has_predecessor =
+            self.known_topics.has_predecessor(topic) || recovery.lists_predecessor(topic, index);
         let is_foreign = match found {
             Some(id) if id == topic.id => false,
             Some(id) => !self.is_corrupt_id(replica, id),
-            None => !is_new && self.known_topics.has_predecessor(topic) && self.log_bytes(path) > 0,
+            None => !is_new && has_predecessor && self.log_bytes(path) > 0,
         };
         // A log without a topic id may belong to a deleted topic, unless a checkpoint or the metadata log rules that out. If
         // this replica is outside the ISR and ELR, set the log aside and fetch from the leader. Otherwise

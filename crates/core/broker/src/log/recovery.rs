@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_config::BrokerConfig;
 use ottla_locks::Mutex;
+use ottla_metadata::TopicImage;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Offset, PartitionIndex};
 use ottla_replication::partition::{Directory, NodeDirs, Purpose};
@@ -32,6 +33,7 @@ pub(super) struct RecoveryState {
     pub(super) has_verified_recovery_points: bool,
     recovery_points: Mutex<checkpoint::Offsets>,
     gapless: Mutex<checkpoint::Offsets>,
+    topic_ids: Mutex<checkpoint::Offsets>,
     log_starts: Mutex<checkpoint::Offsets>,
     pub(super) log_starts_by_id: Option<LogStartsById>,
     high_watermarks: Mutex<checkpoint::Offsets>,
@@ -83,6 +85,12 @@ impl RecoveryState {
         }
     }
 
+    /// Whether the directory last held a log of another topic with this name.
+    pub(super) fn lists_predecessor(&self, topic: &TopicImage, index: PartitionIndex) -> bool {
+        let stored = self.topic_ids.lock().get(&(topic.name.to_string(), index)).copied();
+        stored.is_some_and(|stored| stored != checkpoint::fingerprint(topic.id))
+    }
+
     pub(super) fn lacks_log(&self, topic: &str, index: PartitionIndex) -> bool {
         self.missing_logs.contains_key(&(topic.to_owned(), index))
     }
@@ -96,9 +104,13 @@ impl RecoveryState {
     /// Removes a log's entries once it is open or deleted, so that a later log of that name ignores them.
     pub(super) fn forget(&self, topic: &str, index: PartitionIndex) {
         let key = (topic.to_owned(), index);
-        for offsets in
-            [&self.recovery_points, &self.gapless, &self.log_starts, &self.high_watermarks]
-        {
+        for offsets in [
+            &self.recovery_points,
+            &self.gapless,
+            &self.topic_ids,
+            &self.log_starts,
+            &self.high_watermarks,
+        ] {
             offsets.lock().remove(&key);
         }
     }
@@ -165,6 +177,7 @@ fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryStat
         offsets: mut recovery_points,
         gapless,
         log_starts,
+        topic_ids,
         is_verified,
         ..
     } = read(checkpoint::RECOVERY_POINT)?;
@@ -181,6 +194,7 @@ fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryStat
         has_verified_recovery_points: is_verified,
         recovery_points: Mutex::new(recovery_points),
         gapless: Mutex::new(gapless),
+        topic_ids: Mutex::new(topic_ids),
         log_starts: Mutex::new(log_starts),
         log_starts_by_id: LogStartsById::read(disk, &directory.path)?,
         high_watermarks: Mutex::new(read(checkpoint::HIGH_WATERMARK)?.offsets),

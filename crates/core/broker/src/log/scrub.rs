@@ -364,6 +364,7 @@ impl Scrubber {
             }
         } else {
             let Some(base) = cursor.remaining.pop_front() else {
+                partition.scrub_identity();
                 if !cursor.has_damage {
                     partition.repeat_incomplete_replay();
                 }

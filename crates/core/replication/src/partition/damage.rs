@@ -28,6 +28,17 @@ impl Partition {
         }
     }
 
+    /// Verifies the files with the topic id and the leader epochs, and rewrites a wrong one. Blocks on the disk.
+    pub fn scrub_identity(&self) {
+        let topic_id = self.name.topic_id;
+        let identity = self.with_replica(|log, _| log.identity(topic_id));
+        if identity.is_ok_and(|identity| identity.wrong_file().is_some())
+            && let Ok(Some(file)) = self.update_log(|log, _| log.restore_identity(topic_id))
+        {
+            tracing::warn!("rewrote the damaged file {file} of {}; check the disk", self.name);
+        }
+    }
+
     /// Reports the damage at which a read has failed, and returns the reader's error.
     pub(super) fn read_damaged(&self, state: &State, damage: &Damage) -> PartitionError {
         let id = (self.name.topic_id, self.name.index);

@@ -35,8 +35,7 @@ impl PartitionMetadata {
     /// # Errors
     /// An I/O error.
     pub fn write(&self, disk: &dyn Disk, log_dir: &Path) -> Result<(), DirsError> {
-        let text = format!("version: 0\ntopic_id: {}", self.topic_id);
-        files::replace(disk, &log_dir.join(PARTITION_METADATA), text.as_bytes())
+        files::replace(disk, &log_dir.join(PARTITION_METADATA), self.to_text().as_bytes())
     }
 
     /// Writes `partition.metadata` for a new log, but leaves the sync to the log's first flush.
@@ -46,8 +45,11 @@ impl PartitionMetadata {
     /// # Errors
     /// A disk operation failed.
     pub fn write_unsynced(&self, disk: &dyn Disk, log_dir: &Path) -> Result<(), DirsError> {
-        let text = format!("version: 0\ntopic_id: {}", self.topic_id);
-        files::write_unsynced(disk, &log_dir.join(PARTITION_METADATA), text.as_bytes())
+        files::write_unsynced(disk, &log_dir.join(PARTITION_METADATA), self.to_text().as_bytes())
+    }
+
+    pub(crate) fn to_text(self) -> String {
+        format!("version: 0\ntopic_id: {}", self.topic_id)
     }
 }
 

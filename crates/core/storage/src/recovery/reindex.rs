@@ -42,6 +42,8 @@ pub(super) struct ScanSummary {
     last: Option<Offset>,
     pub(super) since_index: u32,
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
+    /// The highest of `epochs` that more than one batch, or the checkpoint, confirms.
+    confirmed_epoch: Option<LeaderEpoch>,
     /// Why a batch's leader epoch is not among `epochs`.
     pub(super) disputed_epoch: Option<String>,
 }
@@ -54,6 +56,7 @@ impl ScanSummary {
             last: None,
             since_index: 0,
             epochs: Vec::new(),
+            confirmed_epoch: None,
             disputed_epoch: None,
         }
     }
@@ -101,6 +104,7 @@ impl ScanSummary {
         for entry in checkpointed.iter().filter(|entry| offsets.contains(&entry.start_offset)) {
             self.add_epoch(entry.epoch, entry.start_offset);
         }
+        self.confirmed_epoch = self.epochs.last().map(|(epoch, _)| *epoch);
         self.first.get_or_insert(self.next);
         (self.last, self.next) = (None, end);
     }
@@ -113,9 +117,12 @@ impl ScanSummary {
 
     fn add(&mut self, entry: &Entry) {
         let epoch = entry.leader_epoch;
-        // Epochs never decrease, so a higher one in only the previous batch is corrupt.
-        let is_outlier = |(previous, start): &mut (LeaderEpoch, Offset)| {
-            (LeaderEpoch(0)..*previous).contains(&epoch) && Some(*start) == self.last
+        if self.epochs.last().is_some_and(|(latest, _)| *latest == epoch) {
+            self.confirmed_epoch = Some(epoch);
+        }
+        // Epochs never decrease, so a higher one in only one earlier batch is corrupt.
+        let is_outlier = |(previous, _): &mut (LeaderEpoch, Offset)| {
+            (LeaderEpoch(0)..*previous).contains(&epoch) && Some(*previous) > self.confirmed_epoch
         };
         let start = self.epochs.pop_if(is_outlier).map_or(entry.base_offset, |(_, start)| start);
         self.add_epoch(epoch, start);

@@ -230,3 +230,14 @@ fn a_discard_does_not_call_a_log_intact_that_ends_below_its_recovery_point() {
     let error = Discard::plan(Arc::new(disk), Path::new(DIR), evidence).err().unwrap();
     assert!(error.to_string().contains("start and stop the broker"), "{error}");
 }
+
+#[test]
+fn crash_recovery_adopts_neither_of_two_adjacent_raised_leader_epochs() {
+    let (disk, mut log, _) = transactions(&one_segment());
+    flush(&mut log);
+    drop(log);
+    change_batch(&disk, 2, |marker| marker[14] ^= 1);
+    change_batch(&disk, 3, |batch| batch[13] ^= 1);
+    let log = open_verifying(&disk, one_segment(), unclean(Offset(0)));
+    assert_eq!(log.latest_epoch(), Some(EPOCH));
+}

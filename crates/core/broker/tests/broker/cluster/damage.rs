@@ -277,3 +277,14 @@ fn deleted_records_stay_deleted_without_the_log_start_checkpoint() {
         assert_eq!(cluster.log_start(2, "t"), 2, "fault {row}");
     }
 }
+
+#[test]
+fn the_scrub_rewrites_the_topic_id_and_the_leader_epochs() {
+    let mut cluster = start(&[2]);
+    let paths = ["/data/t-0/partition.metadata", "/data/t-0/leader-epoch-checkpoint"];
+    let originals = paths.map(|path| cluster.disks[1].get(path).unwrap());
+    paths.iter().for_each(|path| cluster.disks[1].put(path, &[0; 20]));
+    cluster.configure((4, "2"), &[("ottla.log.scrub.interval.ms", "1000")]);
+    cluster.run_for(40_000);
+    assert_eq!(paths.map(|path| cluster.disks[1].get(path).unwrap()), originals);
+}
