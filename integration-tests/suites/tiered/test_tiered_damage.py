@@ -315,6 +315,8 @@ def test_the_only_replica_reuses_no_offset_of_a_lost_end() -> None:
             os.truncate(active, active.stat().st_size - 1)
         assert topic.offset(LATEST) == end, "the log end offset"
         site.expect_issue("corrupt-batch")
+        site.expect_issue("remote-storage")
+        assert active.exists(), "readers of a remote copy would skip the lost record"
 
 
 def test_only_the_total_retention_deletes_during_an_outage() -> None:
@@ -424,6 +426,11 @@ def test_the_only_replica_keeps_its_objects_after_any_damage() -> None:
             with site.stopped() as node:
                 for (kind, change), topic in zip(cases, topics):
                     damage(node.data, f"{topic.name}-0{patterns[kind]}", change, older)
+            # No segment with lost records is uploaded until an operator discards them.
+            with site.stopped():
+                for change in ("emptied", "older"):
+                    discard = [os.environ["OTTLA_BIN"], "log", "discard", node.data / f"segments-{change}-0", "--execute"]
+                    subprocess.run(discard, check=True, stdout=subprocess.DEVNULL)
             list(pool.map(grow, topics))
         assert [topic.name for topic in topics if topic.offset(EARLIEST)] == [], "topics whose log start offset advanced"
         list(pool.map(Topic.verify, [topic for (kind, _), topic in zip(cases, topics) if kind in PARTITION_FILES["state"]]))

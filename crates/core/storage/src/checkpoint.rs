@@ -39,6 +39,8 @@ const WITH_FILE_CHECKSUM: [&str; 3] = [RECOVERY_POINT, HIGH_WATERMARK, CLEANER];
 pub const GAPLESS_PREFIX: &str = "ottla:gapless:";
 /// The prefix of the topic in an entry of [`RECOVERY_POINT`] that repeats an entry of [`LOG_START`], a few seconds later.
 pub const LOG_START_PREFIX: &str = "ottla:start:";
+/// The prefix of the topic in an entry of [`RECOVERY_POINT`] that holds the base offset of a log's first segment, unless that is 0.
+pub const FIRST_SEGMENT_PREFIX: &str = "ottla:first:";
 /// The prefix of the topic in an entry of [`RECOVERY_POINT`] that holds the [`fingerprint`] of a log's topic id.
 pub const TOPIC_ID_PREFIX: &str = "ottla:id:";
 
@@ -59,6 +61,8 @@ pub struct Checkpoint {
     pub gapless: Offsets,
     /// Likewise, the entries with the [`LOG_START_PREFIX`].
     pub log_starts: Offsets,
+    /// Likewise, the entries with the [`FIRST_SEGMENT_PREFIX`].
+    pub first_segments: Offsets,
     /// Likewise, the entries with the [`TOPIC_ID_PREFIX`].
     pub topic_ids: Offsets,
     /// Whether the file has a correct checksum of all its entries, so that this release was the last to write it.
@@ -156,6 +160,7 @@ fn verify(name: &str, mut entries: Offsets) -> Result<Checkpoint, String> {
         Offsets::from_iter(renamed.filter(|_| is_verified))
     };
     let (gapless, log_starts) = (take_evidence(GAPLESS_PREFIX), take_evidence(LOG_START_PREFIX));
+    let first_segments = take_evidence(FIRST_SEGMENT_PREFIX);
     let topic_ids = take_evidence(TOPIC_ID_PREFIX);
     let (checksums, offsets): (Offsets, Offsets) =
         entries.into_iter().partition(|((topic, _), _)| topic.starts_with(CHECKSUM_PREFIX));
@@ -163,7 +168,16 @@ fn verify(name: &str, mut entries: Offsets) -> Result<Checkpoint, String> {
         checksums.is_empty()
             || checksums.get(&(checksum_key(topic), *index)) == Some(&checksum(*offset))
     });
-    Ok(Checkpoint { offsets, damage: None, corrupt, gapless, log_starts, topic_ids, is_verified })
+    Ok(Checkpoint {
+        offsets,
+        damage: None,
+        corrupt,
+        gapless,
+        log_starts,
+        first_segments,
+        topic_ids,
+        is_verified,
+    })
 }
 
 /// Returns the checksum of the entries in the order of their names. As in [`parse`], a repeated name keeps its last offset.

@@ -456,6 +456,10 @@ impl Log {
     }
 
     fn trim_active_segment(&mut self) -> Result<Closing, StorageError> {
+        let base = self.active_segment_base();
+        if self.loc.check_name_of(base).is_err_and(|error| error.is_missing_file()) {
+            self.restore_missing_files(base)?;
+        }
         self.finish_renames()?;
         self.discard_pending_abort()?;
         if self.segments.last().is_some_and(|active| active.size > 0) {

@@ -19,11 +19,20 @@ impl LogLocation {
     pub(crate) fn missing_file(&self, path: &Path) -> Option<StorageError> {
         let (offset, kind) = parse_name(path.file_name()?.to_str()?)?;
         let is_restorable = self.policy.is_some()
-            && [ext::LOG, ext::TXN_INDEX, ext::SNAPSHOT].contains(&kind)
+            && (ext::SEGMENT.contains(&kind) || kind == ext::SNAPSHOT)
             && self.disk.exists(&self.dir).unwrap_or(false);
         let (path, what) = (path.to_owned(), "the file is missing".to_owned());
         let damage = Damage { path, position: 0, offset, kind: DamageKind::MissingFile, what };
         is_restorable.then(|| StorageError::Damaged(Box::new(damage)))
+    }
+
+    /// Fails if the segment at `base` has lost its name. Its open file would accept records that no restart finds.
+    pub(crate) fn check_name_of(&self, base: Offset) -> Result<(), StorageError> {
+        if self.policy.is_none() || !self.lacks(base, ext::LOG)? {
+            return Ok(());
+        }
+        // Compaction may be renaming the file.
+        self.open_unwatched(&self.path(base, ext::LOG), OpenMode::Read).map(drop)
     }
 
     fn lacks(&self, offset: Offset, ext: &str) -> Result<bool, StorageError> {
@@ -45,6 +54,8 @@ impl Log {
         let lacks_segment = self.loc.lacks(segment.base, ext::LOG)?;
         let lacks_txn_index =
             segment.txn_len > 0 && self.loc.lacks(segment.base, ext::TXN_INDEX)?;
+        let lacks_index = self.loc.lacks(segment.base, ext::INDEX)?
+            || self.loc.lacks(segment.base, ext::TIME_INDEX)?;
         let lacks_snapshot = self.has_snapshot(offset) && self.loc.lacks(offset, ext::SNAPSHOT)?;
         if lacks_snapshot {
             self.snapshots.retain(|snapshot| *snapshot != offset);
@@ -52,10 +63,14 @@ impl Log {
         if lacks_segment {
             self.restore_segment_file(at)?;
         }
+        if lacks_index {
+            self.unsynced.dir_entries.change();
+            self.rebuild_indexes(at)?;
+        }
         if lacks_txn_index {
             self.restore_txn_index(at)?;
         }
-        Ok(lacks_segment || lacks_txn_index || lacks_snapshot)
+        Ok(lacks_segment || lacks_index || lacks_txn_index || lacks_snapshot)
     }
 
     /// Copies a deleted `.log` file that is still open, because it may be the last copy. Otherwise this creates an empty

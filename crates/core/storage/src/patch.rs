@@ -287,6 +287,9 @@ impl DamageSite {
     /// # Errors
     /// An I/O error.
     pub fn shows_compaction(&self) -> Result<bool, StorageError> {
+        if self.extent.is_inferred {
+            return Ok(false);
+        }
         for extent in std::iter::once(&self.extent).chain(&self.next) {
             let path = self.loc.path(extent.base, ext::LOG);
             let file = self.loc.open(&path, OpenMode::Read)?;

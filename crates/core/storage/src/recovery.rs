@@ -24,6 +24,7 @@ use ottla_protocol::records::BATCH_HEADER_LEN;
 
 use self::gaps::Gaps;
 use self::invalid_tail::InvalidTail;
+pub(crate) use self::lost_segments::INFERRED;
 pub(crate) use self::reindex::has_raised_base;
 use self::reindex::{Durable, Reindexer, ScanSummary};
 pub(crate) use self::replay::UNREPLAYED;
@@ -599,6 +600,7 @@ struct Files {
     first_copies: Vec<FirstCopy>,
     has_replaced_segments: bool,
     unreplayed_from: Option<Offset>,
+    inferred: Vec<Offset>,
 }
 
 impl Files {
@@ -634,6 +636,7 @@ impl Files {
             files.first_copies.extend(FirstCopy::from_file_name(&entry.name));
             files.has_replaced_segments |= set_aside::is_replaced(entry);
             match parse_name(&entry.name) {
+                Some((base, INFERRED)) => files.inferred.push(base),
                 Some((offset, UNREPLAYED)) => files.unreplayed_from = Some(offset),
                 Some((base, ext::LOG)) => files.segments.entry(base).or_default().log = entry.len,
                 Some((offset, ext::SNAPSHOT)) => files.snapshots.push(offset),

@@ -18,6 +18,7 @@ use crate::location::ext;
 use crate::log::{Active, Log};
 use crate::producers::Producers;
 use crate::read_end::ReadEnd;
+use crate::recovery::INFERRED;
 use crate::renames::{Change, NamesWork, deleted_path};
 use crate::scan::{SCAN_CHUNK, Scanner, Step};
 use crate::segment::Segment;
@@ -628,6 +629,9 @@ impl Log {
     /// `self.snapshots`.
     fn take_deleted_files(&mut self, segment: &Segment, next: Offset) -> Vec<PathBuf> {
         let mut paths = self.segment_files(segment);
+        if std::mem::take(&mut self.trusted.has_inferred_first_segment) {
+            paths.push(self.loc.path(segment.base, INFERRED));
+        }
         let old = self.snapshots.partition_point(|&snapshot| snapshot < next);
         let old = self.snapshots.drain(..old);
         paths.extend(old.map(|snapshot| self.loc.path(snapshot, ext::SNAPSHOT)));

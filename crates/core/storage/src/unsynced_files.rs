@@ -100,6 +100,7 @@ impl Log {
         let loc = &self.loc;
         let open = |ext| loc.open(&loc.path(segment.base, ext), OpenMode::ReadWrite);
         if parts.records {
+            loc.check_name_of(segment.base)?;
             files.open.push(segment.file(loc)?);
             if segment.txn_len > 0 {
                 files.open.push(open(ext::TXN_INDEX)?);

@@ -24,6 +24,7 @@ pub fn log(data: &[u8]) {
     let options = OpenLog {
         has_own_rolls: false,
         keeps_lost_end: false,
+        known_start: None,
         leader_epoch: None,
         suspends_expiry: false,
         recovery_point: Offset(i64::from(input.u8())),
@@ -53,6 +54,7 @@ pub fn log(data: &[u8]) {
         let options = OpenLog {
             has_own_rolls: false,
             keeps_lost_end: false,
+            known_start: None,
             leader_epoch: None,
             suspends_expiry: false,
             recovery_point: Offset(0),
@@ -194,6 +196,7 @@ fn small_files(records: &[u8]) -> Vec<u8> {
     let options = OpenLog {
         has_own_rolls: false,
         keeps_lost_end: false,
+        known_start: None,
         leader_epoch: None,
         suspends_expiry: false,
         recovery_point: Offset(0),

@@ -261,6 +261,7 @@ fn evidence_of(partition: &Partition) -> impl Iterator<Item = (String, Partition
     let offsets = [
         (checkpoint::GAPLESS_PREFIX, partition.gapless_from()),
         (checkpoint::LOG_START_PREFIX, partition.log_start_to_checkpoint()),
+        (checkpoint::FIRST_SEGMENT_PREFIX, partition.first_segment().filter(|base| base.0 > 0)),
         (checkpoint::TOPIC_ID_PREFIX, Some(checkpoint::fingerprint(partition.name.topic_id))),
     ];
     let name = &partition.name;

@@ -393,6 +393,7 @@ impl LogManager {
             clean: recovery.is_clean() && !self.ctx.is_serving(),
             has_own_rolls: recovery.has_own_rolls(&topic.name, index),
             keeps_lost_end: is_only_copy && has_topic_id && recovery.has_verified_recovery_points,
+            known_start: recovery.known_start(topic, index),
             leader_epoch: Some(state.leader_epoch),
             suspends_expiry: self.ctx.cache.clock().suspends_expiry(now),
             now,

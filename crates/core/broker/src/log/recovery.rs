@@ -33,6 +33,7 @@ pub(super) struct RecoveryState {
     pub(super) has_verified_recovery_points: bool,
     recovery_points: Mutex<checkpoint::Offsets>,
     gapless: Mutex<checkpoint::Offsets>,
+    first_segments: Mutex<checkpoint::Offsets>,
     topic_ids: Mutex<checkpoint::Offsets>,
     log_starts: Mutex<checkpoint::Offsets>,
     pub(super) log_starts_by_id: Option<LogStartsById>,
@@ -85,6 +86,13 @@ impl RecoveryState {
         }
     }
 
+    /// See [`OpenLog::known_start`](ottla_storage::OpenLog::known_start).
+    pub(super) fn known_start(&self, topic: &TopicImage, index: PartitionIndex) -> Option<Offset> {
+        let key = (topic.name.to_string(), index);
+        let is_listed = self.topic_ids.lock().get(&key) == Some(&checkpoint::fingerprint(topic.id));
+        is_listed.then(|| self.first_segments.lock().get(&key).copied().unwrap_or(Offset::ZERO))
+    }
+
     /// Whether the directory last held a log of another topic with this name.
     pub(super) fn lists_predecessor(&self, topic: &TopicImage, index: PartitionIndex) -> bool {
         let stored = self.topic_ids.lock().get(&(topic.name.to_string(), index)).copied();
@@ -107,6 +115,7 @@ impl RecoveryState {
         for offsets in [
             &self.recovery_points,
             &self.gapless,
+            &self.first_segments,
             &self.topic_ids,
             &self.log_starts,
             &self.high_watermarks,
@@ -177,6 +186,7 @@ fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryStat
         offsets: mut recovery_points,
         gapless,
         log_starts,
+        first_segments,
         topic_ids,
         is_verified,
         ..
@@ -194,6 +204,7 @@ fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryStat
         has_verified_recovery_points: is_verified,
         recovery_points: Mutex::new(recovery_points),
         gapless: Mutex::new(gapless),
+        first_segments: Mutex::new(first_segments),
         topic_ids: Mutex::new(topic_ids),
         log_starts: Mutex::new(log_starts),
         log_starts_by_id: LogStartsById::read(disk, &directory.path)?,

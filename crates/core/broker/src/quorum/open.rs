@@ -269,6 +269,7 @@ fn open_log(
     let options = OpenLog {
         has_own_rolls: false,
         keeps_lost_end: false,
+        known_start: None,
         leader_epoch: None,
         suspends_expiry: false,
         recovery_point: Offset::ZERO,

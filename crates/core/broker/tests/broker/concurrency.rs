@@ -204,6 +204,7 @@ fn a_slice_that_is_intact_after_its_read_holds_what_was_there() {
     let options = OpenLog {
         has_own_rolls: false,
         keeps_lost_end: false,
+        known_start: None,
         leader_epoch: None,
         suspends_expiry: false,
         recovery_point: Offset(0),

@@ -15,6 +15,11 @@ impl Partition {
             .on_damage(((self.name.topic_id, self.name.index), offset), Demand::Past);
     }
 
+    /// The base offset of the log's first segment.
+    pub fn first_segment(&self) -> Option<Offset> {
+        self.state.lock().log.segment_bases().next()
+    }
+
     /// See [`Log::forget_verified_batches`].
     pub fn forget_verified_batches(&self) {
         self.state.lock().log.forget_verified_batches();

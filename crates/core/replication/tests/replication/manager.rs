@@ -214,6 +214,7 @@ fn a_snapshot_of_the_replicas_is_sorted_by_topic_id_and_index() {
         let options = OpenLog {
             has_own_rolls: false,
             keeps_lost_end: false,
+            known_start: None,
             leader_epoch: None,
             suspends_expiry: false,
             recovery_point: zero,

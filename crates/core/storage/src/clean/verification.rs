@@ -132,7 +132,7 @@ impl Verification {
         self.aborted.extend(confirmed.copied().or(derived));
     }
 
-    /// Fails if records are provably missing behind the segment.
+    /// Fails if records are provably missing behind the segment, or if it stands for a lost one.
     fn check_end(&self, loc: &LogLocation, cursor: &Cursor) -> Result<(), StorageError> {
         let Cursor { extent, expected, .. } = *cursor;
         if extent.end <= self.log_start || !extent.suspects_gap_from(expected) {
@@ -140,10 +140,9 @@ impl Verification {
         }
         let segment = Segment::existing(extent.base, extent.size, Timestamp::NONE);
         if segment.proves_gap(loc, cursor)? {
-            Err(cursor.gap(loc, DamageKind::Missing))
-        } else {
-            Ok(())
+            return Err(cursor.gap(loc, DamageKind::Missing));
         }
+        if extent.is_inferred { Err(cursor.gap(loc, DamageKind::Gap)) } else { Ok(()) }
     }
 }
 

@@ -51,10 +51,9 @@ pub enum CleanError {
 
 impl From<StorageError> for CleanError {
     fn from(error: StorageError) -> Self {
-        if error.is_missing_file() {
-            return Self::Changed;
-        }
         match &error {
+            StorageError::Damaged(_) if error.is_missing_file() => Self::Storage(error),
+            _ if error.is_missing_file() => Self::Changed,
             StorageError::Corrupt { path, what } => {
                 Self::Unreadable { path: path.clone(), position: 0, what: what.clone() }
             }

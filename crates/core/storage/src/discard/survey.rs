@@ -151,7 +151,15 @@ impl Survey {
             let end = next.unwrap_or(ANY_OFFSET.end);
             let is_gapless = evidence.gapless_from.is_some_and(|from| end > from);
             let is_active = next.is_none();
-            let extent = Extent { base, end, size, is_active, is_end_confirmed: false, is_gapless };
+            let extent = Extent {
+                base,
+                end,
+                size,
+                is_active,
+                is_end_confirmed: false,
+                is_inferred: false,
+                is_gapless,
+            };
             survey.segment(loc, extent)?;
         }
         Ok(survey)

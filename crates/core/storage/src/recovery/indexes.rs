@@ -60,7 +60,7 @@ impl Log {
         self.rebuild_txn_index(at, &mut Replay::default(), has_file)
     }
 
-    pub(super) fn rebuild_indexes(&mut self, at: usize) -> Result<(), StorageError> {
+    pub(crate) fn rebuild_indexes(&mut self, at: usize) -> Result<(), StorageError> {
         let is_active = at + 1 == self.segments.len();
         let end = self.segments.get(at + 1).map_or(ANY_OFFSET.end, |next| next.base);
         let Some(segment) = self.segments.get_mut(at) else { return Ok(()) };

@@ -2,7 +2,8 @@
 //!
 //! Without its first segment, a log would start later, and its followers would delete the same records. The leader epoch
 //! checkpoint shows the earlier start, because retention trims it before it deletes a segment. The offset index of the lost
-//! segment proves the loss, because no deletion leaves that behind. Without the index, the other replicas decide.
+//! segment proves the loss, because no deletion leaves that behind. Without the index, the other replicas decide, and
+//! the file `BASE.inferred` keeps that doubt across restarts.
 
 use std::ops::Range;
 
@@ -15,6 +16,9 @@ use crate::error::StorageError;
 use crate::location::ext;
 use crate::log::{Active, Log};
 use crate::segment::{Segment, can_reach};
+
+/// The extension of the empty file that marks a first segment as [inferred](crate::verify::Extent::is_inferred).
+pub(crate) const INFERRED: &str = "inferred";
 
 impl Files {
     fn has_orphan_index(&self, base: Offset) -> bool {
@@ -32,8 +36,21 @@ impl Log {
         let is_mirror = self.settings.topic.ottla_mirror_state.is_some();
         let is_examined = self.loc.policy.is_some() && !is_mirror;
         if is_examined && let Some(base) = self.lost_first_segment(files, options) {
-            self.trusted.has_inferred_first_segment = !files.has_orphan_index(base);
+            if !files.has_orphan_index(base) {
+                self.loc.open(&self.loc.path(base, INFERRED), OpenMode::Create)?;
+                self.loc.sync_dir()?;
+                files.inferred.push(base);
+            }
             self.insert_first_segment(base, files, options)?;
+        }
+        for &base in &files.inferred {
+            let is_current =
+                self.segments.first().is_some_and(|it| it.base == base && it.size == 0);
+            if is_current {
+                self.trusted.has_inferred_first_segment = true;
+            } else {
+                self.loc.remove(&self.loc.path(base, INFERRED))?;
+            }
         }
         let start = self.known_start(options).unwrap_or(options.log_start_offset);
         if self.segments.is_empty() && !self.is_tiered() && self.must_keep_lost_end(start, options)
@@ -88,9 +105,10 @@ impl Log {
         options.keeps_lost_end && !has_other_source && base < end && can_reach(base, end)
     }
 
-    /// The log start offset as the checkpoints know it; `None` without leader epochs.
+    /// The log start offset as the checkpoints know it.
     fn known_start(&self, options: OpenLog) -> Option<Offset> {
-        Some(self.epochs.entries().first()?.start_offset.max(options.log_start_offset))
+        let by_epochs = self.epochs.entries().first().map(|entry| entry.start_offset);
+        Some(by_epochs.or(options.known_start)?.max(options.log_start_offset))
     }
 
     /// Marks the closed segment whose batches end before the orphan at `base`. Returns whether there is one.
@@ -111,8 +129,12 @@ impl Log {
         let first = self.segments.first()?.base;
         let start = self.known_start(options)?;
         // Crash recovery would truncate the log at a gap above the recovery point.
-        if self.is_tiered() || start >= first || options.recovery_point < first {
+        if start >= first || options.recovery_point < first {
             return None;
+        }
+        if self.is_tiered() {
+            let mut orphans = files.orphans.range(..first).map(|(base, _)| *base);
+            return orphans.find(|base| files.has_orphan_index(*base) && can_reach(*base, first));
         }
         let orphan = files.orphans.range(..=start).next_back().map(|(base, _)| *base);
         let orphan = orphan.filter(|base| files.has_orphan_index(*base));

@@ -54,6 +54,8 @@ pub struct SegmentCopy {
     files: OpenSegment,
     /// Whether the batches must have the leader epochs of the checkpoint.
     verifies_epochs: bool,
+    /// Whether a gap behind the last batch is known to be a loss.
+    is_gapless: bool,
     txn_index_bytes: u32,
     epochs: EpochCache,
     history: ProducerHistory,
@@ -129,6 +131,7 @@ impl Log {
             has_aborts,
             files,
             verifies_epochs: !self.epochs_to_verify().entries().is_empty(),
+            is_gapless: self.extent(at)?.is_gapless,
             txn_index_bytes: segment.txn_len,
             epochs,
             history,

@@ -29,6 +29,8 @@ pub(crate) struct Extent {
     pub(crate) is_end_confirmed: bool,
     /// Whether a gap behind the last batch is known to be a loss.
     pub(crate) is_gapless: bool,
+    /// Whether this is an empty first segment that may stand for a lost one. No compaction explains its gap.
+    pub(crate) is_inferred: bool,
 }
 
 /// A position between two batches of a segment.
@@ -222,6 +224,7 @@ impl Log {
             size: segment.size,
             is_active: next.is_none(),
             is_end_confirmed: segment.is_end_confirmed,
+            is_inferred: at == 0 && segment.size == 0 && self.trusted.has_inferred_first_segment,
             is_gapless: (end > self.trusted.gapless_from || segment.precedes_orphan)
                 && self.settings.topic.ottla_mirror_state.is_none(),
         })

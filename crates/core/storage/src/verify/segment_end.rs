@@ -80,12 +80,6 @@ impl Log {
             && !self.trusted.was_compacted
     }
 
-    /// Whether a gap behind `extent` needs the confirmation of a peer. No compaction removes a log's first segment.
-    pub(crate) fn doubts_gap_after(&self, extent: &Extent) -> bool {
-        let is_first = self.segments.first().is_some_and(|first| first.base == extent.base);
-        self.is_dense() || (is_first && self.trusted.has_inferred_first_segment && extent.size == 0)
-    }
-
     /// Fails if `cursor` is at the end of segment `at`, and records may be missing behind it.
     pub(crate) fn check_segment_end(&self, at: usize, cursor: &Cursor) -> Result<(), StorageError> {
         let extent = self.extent(at)?;
@@ -98,7 +92,7 @@ impl Log {
         if segment.proves_gap(&self.loc, &Cursor { extent, ..*cursor })? {
             return Err(cursor.gap(&self.loc, DamageKind::Missing));
         }
-        if self.doubts_gap_after(&extent) {
+        if self.is_dense() || extent.is_inferred {
             Err(cursor.gap(&self.loc, DamageKind::Gap))
         } else {
             Ok(())

@@ -36,7 +36,7 @@ pub(crate) struct Trusted {
     pub(crate) ignores_epochs: bool,
     /// See [`Log::gapless_from`].
     pub(crate) gapless_from: Offset,
-    /// Whether opening the log has inserted an empty first segment, only because the leader epochs begin earlier.
+    /// Whether opening the log has inserted an empty first segment, only because the checkpoints show an earlier start.
     pub(crate) has_inferred_first_segment: bool,
     /// The start of a replay of the producer state that has passed damage.
     pub(crate) unreplayed_from: Option<Offset>,

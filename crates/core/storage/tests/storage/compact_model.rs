@@ -100,6 +100,7 @@ fn run(operations: &[Operation]) {
                 let options = ottla_storage::OpenLog {
                     has_own_rolls: false,
                     keeps_lost_end: false,
+                    known_start: None,
                     leader_epoch: None,
                     suspends_expiry: false,
                     recovery_point: if stop { point } else { Offset(0) },

@@ -241,3 +241,23 @@ fn crash_recovery_adopts_neither_of_two_adjacent_raised_leader_epochs() {
     let log = open_verifying(&disk, one_segment(), unclean(Offset(0)));
     assert_eq!(log.latest_epoch(), Some(EPOCH));
 }
+
+#[test]
+fn the_lost_first_segment_of_a_compacted_log_stays_suspect_after_another_restart() {
+    let mut settings = one_segment().with_topic(|it| it.cleanup_policy.compact = true);
+    settings.keeps_start_locally = true;
+    let (disk, mut log, _) = transactions(&settings);
+    log.roll(at(0)).unwrap();
+    log.close(at(0)).unwrap();
+    for path in
+        disk.tree().iter().filter(|it| it.starts_with(segment_path(0).trim_end_matches("log")))
+    {
+        disk.remove_file(Path::new(path)).unwrap();
+    }
+    for restart in 0..2 {
+        let options = OpenLog { clean: true, ..unclean(Offset(9)) };
+        let mut log = open_verifying(&disk, settings.clone(), options);
+        assert!(!first_damage(&log).unwrap().shows_compaction().unwrap(), "restart {restart}");
+        log.close(at(0)).unwrap();
+    }
+}

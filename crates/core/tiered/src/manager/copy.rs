@@ -189,6 +189,9 @@ impl RemoteLogManager {
             .or_else(|_| partition.with_replica(as_follower));
         // An unavailable replica has nothing to copy, whereas an unreadable segment is a failure.
         let Ok(selected) = selected else { return Ok(None) };
+        if let Err(StorageError::Damaged(damage)) = &selected {
+            partition.report_damage(damage.offset);
+        }
         let found = selected.map_err(|error| format!("{error}; check the log directory"))?;
         let now = self.deps.runtime.now().wall;
         let is_due = |candidate: &Candidate| {
@@ -236,13 +239,23 @@ impl RemoteLogManager {
             }
             self.abandon(&attempt);
         }
-        let SegmentAudit { transactions, missing_from, wrong_epoch_at, max_timestamp } =
-            local.audit()?;
+        let SegmentAudit {
+            transactions,
+            missing_from,
+            has_silent_loss,
+            wrong_epoch_at,
+            max_timestamp,
+        } = local.audit()?;
         if let Some(offset) = missing_from.or(wrong_epoch_at) {
             partition.report_damage(offset);
         }
         let missing = missing_from
             .map(|first| format!("it lacks the offsets {first} to {}", local.next.plus(-1)));
+        // Readers of the copy would skip those offsets. A leader can still ask its followers for their copy.
+        let asks_followers = partition.is_leader() && self.has_other_replicas(key);
+        if let Some(what) = missing.clone().filter(|_| has_silent_loss && !asks_followers) {
+            return Err(StorageError::Corrupt { path: name.to_string().into(), what });
+        }
         let wrong_epoch =
             wrong_epoch_at.map(|at| format!("the batch at offset {at} has a wrong leader epoch"));
         // If a follower has the same finding, the segment is as it should be.

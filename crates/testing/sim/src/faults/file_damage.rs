@@ -4,6 +4,7 @@ use std::path::Path;
 
 use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_storage::Disk;
+use ottla_storage::checkpoint::RECOVERY_POINT;
 use ottla_testkit::{MemDisk, Rng};
 
 use super::AFTERMATH;
@@ -196,8 +197,17 @@ impl Simulation {
         }
         self.trace.note(self.now, format_args!("fault {damage:?} on {id}"));
         self.model.archive.counts.damaged_disks += 1;
+        // With its recovery points, an only replica stops its readers at a lost end until an operator discards it.
+        let topic = self.invariants.image.topic(TOPIC);
+        let hides_loss = damage.files == Files::Segments
+            && topic.is_some_and(|it| it.partitions().any(|(_, state)| state.replicas.len() == 1));
         self.damage_disk(id, |storage, _| {
             damage.apply(&storage.disk, &older);
+            for path in
+                storage.disk.tree().iter().filter(|it| hides_loss && it.ends_with(RECOVERY_POINT))
+            {
+                remove(&storage.disk, path);
+            }
             storage.write_back();
         });
         match damage.files {

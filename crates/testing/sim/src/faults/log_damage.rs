@@ -232,6 +232,14 @@ impl Simulation {
         self.trace
             .note(self.now, format_args!("fault {change:?} at {offsets:?} of {path} on {node}"));
         Change::store(&disk, path, changed.as_deref());
+        if changed.is_none() && path.ends_with(".log") && self.rng.chance(1, 2) {
+            self.trace
+                .note(self.now, format_args!("fault: the segment's other files are deleted too"));
+            let stem = path.trim_end_matches("log");
+            for other in victim.files.iter().filter(|it| it.starts_with(stem) && *it != path) {
+                Change::store(&disk, other, None);
+            }
+        }
         self.on_damage(victim, offsets);
     }
 

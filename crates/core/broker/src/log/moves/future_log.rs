@@ -48,6 +48,7 @@ impl FutureLog {
         let options = OpenLog {
             has_own_rolls: false,
             keeps_lost_end: false,
+            known_start: None,
             leader_epoch: None,
             suspends_expiry: false,
             recovery_point: Offset::ZERO,
@@ -92,7 +93,13 @@ impl FutureLog {
     ) -> MoveResult<Option<u64>> {
         let Some(log) = self.log.as_mut() else { return Ok(None) };
         let end = log.log_end_offset();
-        let (start, _, slice) = partition.read_to_copy(end, bytes_max)?;
+        let (mut start, _, mut slice) = partition.read_to_copy(end, bytes_max)?;
+        // Retention or DeleteRecords may have overtaken the copy. It may do so again during the fsyncs of the restart, so
+        // the first chunk is read before them.
+        let is_overtaken = start > end;
+        if is_overtaken {
+            (start, _, slice) = partition.read_to_copy(start, bytes_max)?;
+        }
         let replaced = |source: &Log, _| {
             was_copied_again(source, self.source_truncations)
                 .then(|| source.sealed_truncation_count())
@@ -102,12 +109,13 @@ impl FutureLog {
             self.source_truncations = truncations;
             return Ok(Some(0));
         }
-        // Retention or DeleteRecords may have overtaken the copy, or a crash may have undone a deletion in the replica only.
-        let is_overtaken = start > end;
+        // A crash may have undone a deletion in the replica only.
         let is_deletion_undone = start < log.log_start_offset() && !log.is_tiered();
         if is_overtaken || is_deletion_undone {
             log.truncate_fully_and_start_at(start, now.wall)?;
-            return Ok(Some(0));
+            if is_deletion_undone || slice.is_none() {
+                return Ok(Some(0));
+            }
         }
         log.increase_log_start_offset(start);
         if follow_tiering(partition, log, now)? {

@@ -288,3 +288,28 @@ fn the_scrub_rewrites_the_topic_id_and_the_leader_epochs() {
     cluster.run_for(40_000);
     assert_eq!(paths.map(|path| cluster.disks[1].get(path).unwrap()), originals);
 }
+
+#[test]
+fn a_first_segment_that_is_lost_with_the_leader_epochs_returns() {
+    let mut cluster = start(&BROKERS);
+    let original = cluster.log_bytes(2);
+    cluster.kill(2);
+    cluster.remove_segment(2, 0);
+    cluster.disks[1].remove_file(Path::new("/data/t-0/leader-epoch-checkpoint")).unwrap();
+    cluster.start_node(2);
+    cluster.until(|cluster| cluster.isr("t").len() == 3, "in sync");
+    assert!(cluster.consume_from(2) == (original, 0));
+}
+
+#[test]
+fn a_record_that_is_acknowledged_after_its_segment_was_deleted_survives_a_crash() {
+    let mut cluster = start(&[2]);
+    cluster.configure((2, "t"), &[("internal.segment.bytes", "100000"), ("flush.messages", "1")]);
+    cluster.remove_segment(2, 9);
+    cluster.produce(2, "t", "later");
+    cluster.run_for(5000);
+    cluster.kill(2);
+    cluster.start_node(2);
+    cluster.until(|cluster| cluster.leader("t") == 2, "led");
+    assert_eq!(ottla_protocol::records::entries(&cluster.log_bytes(2)).count() as i64, RECORDS + 1);
+}

@@ -33,7 +33,7 @@ fn moves_under_load(disk: &MemDisk, node: &Node, load: impl Fn() + Send + 'stati
     load();
     during_each_sync(disk, load);
     move_to(node, &mut node.connect(), MORE);
-    let has_moved = (0..100).any(|_| {
+    let has_moved = (0..60).any(|_| {
         node.world.advance(10);
         let _ = node.broker.tick();
         node.world.next_job().into_iter().for_each(|job| node.broker.run_job(job));

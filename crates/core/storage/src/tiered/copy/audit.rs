@@ -20,6 +20,8 @@ pub struct SegmentAudit {
     pub transactions: Option<Bytes>,
     /// The first offset that is missing before the next segment, unless the segment looks compacted.
     pub missing_from: Option<Offset>,
+    /// Whether those offsets are certainly lost, and no corrupt batch would tell that to a reader of the copy.
+    pub has_silent_loss: bool,
     /// The first offset of a batch whose leader epoch differs from the checkpoint's.
     pub wrong_epoch_at: Option<Offset>,
     /// The largest timestamp, if the time index understates it. The copy would then expire too early.
@@ -52,11 +54,13 @@ impl SegmentCopy {
         }
         let transactions = self.rebuilt_txn_index(&aborted)?;
         self.check_intact()?;
-        let may_be_lost = !is_compacted && can_reach(self.base, self.next);
+        let is_short = next < self.next && can_reach(self.base, self.next);
+        let is_well_formed = scanner.step().context("read", &path)? == Step::End;
         Ok(SegmentAudit {
             transactions,
             wrong_epoch_at,
-            missing_from: (next < self.next && may_be_lost).then_some(next),
+            missing_from: (is_short && (self.is_gapless || !is_compacted)).then_some(next),
+            has_silent_loss: is_short && self.is_gapless && is_well_formed,
             max_timestamp: (max_timestamp > self.max_timestamp).then_some(max_timestamp),
         })
     }
@@ -106,6 +110,7 @@ impl SegmentCopy {
             end: self.next,
             size: self.size_bytes,
             is_active: false,
+            is_inferred: false,
             is_end_confirmed: false,
             is_gapless: false,
         });

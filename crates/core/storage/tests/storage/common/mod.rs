@@ -43,6 +43,7 @@ pub(crate) fn unclean(recovery_point: Offset) -> OpenLog {
     OpenLog {
         has_own_rolls: false,
         keeps_lost_end: false,
+        known_start: None,
         leader_epoch: None,
         suspends_expiry: false,
         recovery_point,
@@ -56,6 +57,7 @@ pub(crate) fn clean() -> OpenLog {
     OpenLog {
         has_own_rolls: false,
         keeps_lost_end: false,
+        known_start: None,
         leader_epoch: None,
         suspends_expiry: false,
         recovery_point: Offset(0),

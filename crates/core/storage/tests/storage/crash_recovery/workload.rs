@@ -110,6 +110,7 @@ pub(crate) fn open(disk: &MemDisk, config: &LogSettings, now: Now) -> Result<Log
     let options = OpenLog {
         has_own_rolls: false,
         keeps_lost_end: false,
+        known_start: None,
         leader_epoch: None,
         suspends_expiry: false,
         recovery_point: offset(RECOVERY_POINT)?,
