@@ -106,7 +106,7 @@ pub struct OpenLog {
     /// Whether the offsets below the recovery point stay assigned if their records are lost. That is for an only replica,
     /// whose recovery point has a correct checksum.
     pub keeps_lost_end: bool,
-    /// The log start offset a few seconds before the log was closed, if this release has recorded it. It shows a lost
+    /// The first segment's base offset a few seconds before the log was closed, if this release has recorded it. It shows a lost
     /// first segment if the leader epochs are lost too.
     pub known_start: Option<Offset>,
     /// The partition's leader epoch in the metadata, which no batch should exceed.

@@ -6,8 +6,12 @@
 //! A padding is a control batch, so no client can forge it. It has no producer and an unknown control type, so Kafka and
 //! earlier releases pass it, and their compaction keeps it. Its base sequence identifies it without a read of its record.
 
+use std::ops::Range;
+
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
-use ottla_protocol::records::{BATCH_HEADER_LEN, BatchBuilder, BatchOptions, placeholder_for};
+use ottla_protocol::records::{
+    BATCH_HEADER_LEN, BatchBuilder, BatchOptions, CRC_START, crc32c, placeholder_for,
+};
 
 use crate::scan::Entry;
 
@@ -17,6 +21,8 @@ const KEY: [u8; 4] = [0, 0, 0xff, 0xff];
 /// A record's attributes, timestamp delta, offset delta, key length and header count.
 const RECORD_FIELDS_BYTES: usize = 5;
 const VARINT_BYTES_MAX: usize = 5;
+const LENGTH_FIELD: Range<usize> = 8..12;
+const CRC_FIELD: Range<usize> = CRC_START - 4..CRC_START;
 /// The size of a padding with an empty value. A marker is larger.
 pub(crate) const PADDING_BYTES_MIN: usize = BATCH_HEADER_LEN + RECORD_FIELDS_BYTES + KEY.len() + 2;
 
@@ -28,7 +34,7 @@ impl Entry {
     }
 }
 
-/// Returns a batch of exactly `size` bytes; `None` if no batch with one record has that size. Below
+/// Returns a batch of exactly `size` bytes; `None` if that is too small for a record. Below
 /// [`PADDING_BYTES_MIN`], it is an ordinary batch, because it cannot replace a marker.
 pub(crate) fn padding(
     base_offset: Offset,
@@ -44,7 +50,9 @@ pub(crate) fn padding(
         options = BatchOptions { control: true, base_sequence: SEQUENCE, ..options };
         key.extend(KEY);
     }
-    let record_len = len_after_prefix(size.checked_sub(BATCH_HEADER_LEN)?)?;
+    let Some(record_len) = len_after_prefix(size.checked_sub(BATCH_HEADER_LEN)?) else {
+        return padding(base_offset, leader_epoch, size - 1).and_then(with_longer_varint);
+    };
     let value_bytes = record_len.checked_sub(RECORD_FIELDS_BYTES + key.len())?;
     let value_len = match len_after_prefix(value_bytes) {
         Some(len) => len,
@@ -61,6 +69,20 @@ pub(crate) fn padding(
     Some(batch)
 }
 
+/// Adds a byte to a batch with one record, by encoding that record's length with a leading zero. A compressed batch can
+/// have a size that no record has otherwise.
+fn with_longer_varint(mut batch: Vec<u8>) -> Option<Vec<u8>> {
+    let last =
+        BATCH_HEADER_LEN + batch.get(BATCH_HEADER_LEN..)?.iter().position(|it| *it < 0x80)?;
+    *batch.get_mut(last)? |= 0x80;
+    batch.insert(last + 1, 0);
+    let length = u32::try_from(batch.len() - LENGTH_FIELD.end).ok()?;
+    batch.get_mut(LENGTH_FIELD)?.copy_from_slice(&length.to_be_bytes());
+    let crc = crc32c(batch.get(CRC_START..)?);
+    batch.get_mut(CRC_FIELD)?.copy_from_slice(&crc.to_be_bytes());
+    Some(batch)
+}
+
 /// Returns the length of a field that has `size` bytes together with the zigzag varint of that length.
 fn len_after_prefix(size: usize) -> Option<usize> {
     let varint_bytes = |len: usize| (2 * len).max(1).ilog2() as usize / 7 + 1;
@@ -72,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_padding_has_any_size_that_a_batch_with_one_record_can_have() {
+    fn a_padding_has_any_size_that_a_batch_can_have() {
         let mut impossible = Vec::new();
         for size in (BATCH_HEADER_LEN..8400).chain(1_048_630..1_048_660) {
             let Some(batch) = padding(Offset(7), LeaderEpoch(1), size) else {
@@ -81,8 +103,17 @@ mod tests {
             };
             let entry = Entry::parse(&batch).unwrap();
             assert_eq!(entry.verify(&batch), Ok(()), "{size}");
+            assert_eq!(entry.size as usize, size);
+            let view = ottla_protocol::records::BatchView::parse(&batch).unwrap();
+            let limits = ottla_protocol::records::WalkLimits { inflated_bytes_max: 1 << 21 };
+            assert!(
+                ottla_protocol::records::records(&view, &limits)
+                    .unwrap()
+                    .all(|record| record.is_ok()),
+                "{size}"
+            );
             assert_eq!(entry.is_padding(), size >= PADDING_BYTES_MIN, "{size}");
         }
-        assert_eq!(impossible, [62, 63, 64, 65, 66, 67, 126, 8255, 1_048_640]);
+        assert_eq!(impossible, [62, 63, 64, 65, 66, 67]);
     }
 }

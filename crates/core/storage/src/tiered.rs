@@ -379,19 +379,25 @@ impl Log {
         for segment in segments.filter(|segment| segment.base < end && segment.size > 0) {
             let (file, path) = (segment.file(&self.loc)?, self.loc.path(segment.base, ext::LOG));
             let mut scanner = Scanner::new(file.as_ref(), 0, segment.size, SCAN_CHUNK);
+            let mut next = segment.base;
             loop {
                 let entry = match scanner.step_headers().context("read", &path)? {
                     Step::Entry { entry, .. } => entry,
                     Step::End => break,
                     Step::Invalid(_) => return Ok(None),
                 };
-                if entry.base_offset >= end {
+                // The base offset may be corrupt too.
+                let is_misplaced =
+                    entry.base_offset < next || entry.last_offset >= self.next_offset;
+                let base = if is_misplaced { next } else { entry.base_offset };
+                next = base.plus(entry.offset_count());
+                if base >= end {
                     break;
                 }
                 if entry.leader_epoch < LeaderEpoch(0) && self.is_tiered() {
                     return Ok(None);
                 }
-                observed.add(entry.leader_epoch, entry.base_offset);
+                observed.add(entry.leader_epoch, base);
             }
         }
         let mut epochs = observed.into_cache();

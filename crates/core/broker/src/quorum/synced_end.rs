@@ -2,8 +2,8 @@
 //! a power failure can leave anything above that position, and changes nothing below it.
 //!
 //! The file is written after each fsync of the log, and durably removed before each truncation, so it never claims too
-//! much. No commit waits for its own fsync, which follows in the background. A stale, torn or missing file proves less or nothing, and
-//! damage above its position then passes for a torn write.
+//! much. Its own fsync follows in the background, so no commit waits for that. A stale, torn or missing file proves less
+//! or nothing, and damage above its position then passes for a torn write.
 //!
 //! Kafka and earlier releases truncate the log without updating the file. It therefore has the name of a partial
 //! snapshot, which they delete when they start.

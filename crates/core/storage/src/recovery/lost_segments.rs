@@ -139,9 +139,13 @@ impl Log {
         let orphan = files.orphans.range(..=start).next_back().map(|(base, _)| *base);
         let orphan = orphan.filter(|base| files.has_orphan_index(*base));
         // Kafka and earlier releases trim the checkpoint later, so their crashes leave it outdated.
-        let is_current = options.clean || options.has_own_rolls;
+        let is_current = options.clean || options.known_start.is_some();
         let trusts_epochs = is_current && self.infers_lost_first_segment();
-        orphan.or(trusts_epochs.then_some(start)).filter(|base| can_reach(*base, first))
+        // A log start offset that has its own checkpoint entry may lie inside a batch.
+        let is_inside_segment = options.log_start_offset >= start;
+        let base =
+            if is_inside_segment { options.known_start.unwrap_or(start).min(start) } else { start };
+        orphan.or(trusts_epochs.then_some(base)).filter(|base| can_reach(*base, first))
     }
 
     fn insert_first_segment(

@@ -42,7 +42,7 @@ pub(super) struct ScanSummary {
     last: Option<Offset>,
     pub(super) since_index: u32,
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
-    /// The highest of `epochs` that more than one batch, or the checkpoint, confirms.
+    /// The highest of `epochs` that has two witnesses: two batches, or a batch and the checkpoint.
     confirmed_epoch: Option<LeaderEpoch>,
     /// Why a batch's leader epoch is not among `epochs`.
     pub(super) disputed_epoch: Option<String>,
@@ -104,7 +104,6 @@ impl ScanSummary {
         for entry in checkpointed.iter().filter(|entry| offsets.contains(&entry.start_offset)) {
             self.add_epoch(entry.epoch, entry.start_offset);
         }
-        self.confirmed_epoch = self.epochs.last().map(|(epoch, _)| *epoch);
         self.first.get_or_insert(self.next);
         (self.last, self.next) = (None, end);
     }
@@ -120,7 +119,7 @@ impl ScanSummary {
         if self.epochs.last().is_some_and(|(latest, _)| *latest == epoch) {
             self.confirmed_epoch = Some(epoch);
         }
-        // Epochs never decrease, so a higher one in only one earlier batch is corrupt.
+        // Epochs never decrease, so an earlier, higher one with only one witness is corrupt.
         let is_outlier = |(previous, _): &mut (LeaderEpoch, Offset)| {
             (LeaderEpoch(0)..*previous).contains(&epoch) && Some(*previous) > self.confirmed_epoch
         };

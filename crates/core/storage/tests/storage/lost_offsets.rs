@@ -19,6 +19,14 @@ fn remove_segment(disk: &MemDisk, base: i64) {
     disk.remove_file(Path::new(&segment_path(base))).unwrap();
 }
 
+fn remove_first_segment_with_indexes(disk: &MemDisk) {
+    for path in
+        disk.tree().iter().filter(|it| it.starts_with(segment_path(0).trim_end_matches("log")))
+    {
+        disk.remove_file(Path::new(path)).unwrap();
+    }
+}
+
 #[test]
 fn an_only_replica_stops_readers_at_its_lost_end_and_reuses_no_offset() {
     let losses: [(&str, i64, Loss); 4] = [
@@ -106,7 +114,7 @@ fn no_crash_during_retention_looks_like_a_lost_first_segment() {
         let (disk, mut log, _) = transactions(&settings);
         log.roll(at(0)).unwrap();
         log.close(at(0)).unwrap();
-        let options = OpenLog { has_own_rolls: true, ..unclean(Offset(9)) };
+        let options = OpenLog { known_start: Some(Offset(0)), ..unclean(Offset(9)) };
         let mut log = open_verifying(&disk, settings.clone(), OpenLog { clean: true, ..options });
         let retired = log.enforce_retention(Offset(9), at(0)).unwrap().unwrap();
         disk.crash_after_ops(seed % 30);
@@ -249,15 +257,32 @@ fn the_lost_first_segment_of_a_compacted_log_stays_suspect_after_another_restart
     let (disk, mut log, _) = transactions(&settings);
     log.roll(at(0)).unwrap();
     log.close(at(0)).unwrap();
-    for path in
-        disk.tree().iter().filter(|it| it.starts_with(segment_path(0).trim_end_matches("log")))
-    {
-        disk.remove_file(Path::new(path)).unwrap();
-    }
+    remove_first_segment_with_indexes(&disk);
     for restart in 0..2 {
         let options = OpenLog { clean: true, ..unclean(Offset(9)) };
         let mut log = open_verifying(&disk, settings.clone(), options);
         assert!(!first_damage(&log).unwrap().shows_compaction().unwrap(), "restart {restart}");
         log.close(at(0)).unwrap();
     }
+}
+
+#[test]
+fn a_lost_first_segment_is_repaired_if_the_log_starts_inside_a_batch() {
+    let mut settings = one_segment();
+    settings.keeps_start_locally = true;
+    let (disk, mut log, _) = transactions(&settings);
+    log.roll(at(0)).unwrap();
+    log.increase_log_start_offset(Offset(4));
+    let retained = raw_from(&log, Offset(4));
+    log.close(at(0)).unwrap();
+    remove_first_segment_with_indexes(&disk);
+    let options =
+        OpenLog { log_start_offset: Offset(4), known_start: Some(Offset(0)), ..unclean(Offset(9)) };
+    let mut log = open_verifying(&disk, settings, options);
+    let site = first_damage(&log).unwrap();
+    let Plan::Apply(patch) = site.plan(&retained.concat(), Offset(9)).unwrap() else {
+        panic!("no patch")
+    };
+    log.apply_patch(&site, &patch, at(0)).unwrap();
+    assert!(raw_from(&log, Offset(4)) == retained);
 }

@@ -32,6 +32,12 @@ fn count(node: &Shared, topic: &str) -> usize {
     ok(&format!("topic consume {topic} -b {}", node.address)).lines().count()
 }
 
+/// A consumer fails if retention overtakes it.
+fn has_expired(node: &Shared, topic: &str) -> bool {
+    let consumed = ottla(&["topic", "consume", topic, "-b", &node.address]);
+    consumed.code == 0 && consumed.out.is_empty()
+}
+
 fn health(node: &Shared) -> String {
     ottla(&["cluster", "health", "-b", &node.address]).out
 }
@@ -101,7 +107,7 @@ fn a_topic_restore_suspends_retention_until_the_printed_command_resumes_it() {
     let report = json(&restore);
     assert_eq!(suspended(&report), ["expired", "inheriting", "soon"]);
     ok(&format!("{restore} expired --as explicit -c retention.ms=1h"));
-    until("an explicit retention applies", || count(&destination, "explicit") == 0);
+    until("an explicit retention applies", || has_expired(&destination, "explicit"));
     assert_eq!(["expired", "inheriting"].map(|topic| count(&destination, topic)), [1, 1]);
     let reminder = "expired (set retention.ms=500), inheriting (unset retention.ms), soon (set";
     until("the health warning", || health(&destination).contains(reminder));
@@ -113,7 +119,7 @@ fn a_topic_restore_suspends_retention_until_the_printed_command_resumes_it() {
 
     resume(&report);
     until("the records expire", || {
-        count(&destination, "expired") + count(&destination, "inheriting") == 0
+        has_expired(&destination, "expired") && has_expired(&destination, "inheriting")
     });
     for topic in ["expired", "inheriting", "soon", "young"] {
         assert_eq!(settings(&destination, topic), settings(&source, topic), "{topic}");
