@@ -396,11 +396,8 @@ impl Log {
             };
             if let Some(defect) = invalid {
                 self.truncate_invalid_tail(at, file_size, &defect, recovery)?;
-            } else if !active {
-                let settings = self.settings.clone();
-                if let Some(segment) = self.segments.get_mut(at) {
-                    segment.seal(&self.loc, &settings)?;
-                }
+            } else if !active && let Some(segment) = self.segments.get_mut(at) {
+                segment.seal(&self.loc, &self.settings)?;
             }
             at += 1;
         }

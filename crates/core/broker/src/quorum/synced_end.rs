@@ -109,8 +109,8 @@ impl SyncedEndFile {
     /// Syncs the file, unless a truncation has removed it.
     pub(super) fn sync(&self, now: Monotonic) {
         let file = self.disk.open(&self.dir.join(FILE), OpenMode::ReadWrite);
-        let synced = file.and_then(|file| file.sync()).and_then(|()| self.disk.sync_dir(&self.dir));
-        if let Err(error) = synced {
+        let synced = file.and_then(|file| file.sync());
+        if let Err(error) = synced.and_then(|()| self.disk.sync_dir(&self.dir)) {
             tracing::debug!("failed to sync the synced end of the metadata log: {error}");
         }
         *self.next_sync.lock() = now.plus(SYNC_INTERVAL);

@@ -58,7 +58,7 @@ fn resume(report: &Value) {
 /// Waits until retention has run, by the deletion of another topic's record.
 fn await_retention(node: &Shared) {
     create(node, "control", "-c retention.ms=1d", 2);
-    until("retention runs", || count(node, "control") == 0);
+    until("retention runs", || has_expired(node, "control"));
 }
 
 fn register(registry: &str, subject: &str) -> i64 {
@@ -168,7 +168,7 @@ fn a_node_restore_suspends_retention_and_so_does_the_recovery_of_a_snapshot() {
     assert!(original.code == 1 && original.err.contains("is not suspended"), "{}", original.err);
     resume(&report);
     until("the records expire", || {
-        count(&restored, "expired") + count(&restored, "inheriting") == 0
+        has_expired(&restored, "expired") && has_expired(&restored, "inheriting")
     });
 
     let config = work.join("snapshot.properties");
