@@ -428,8 +428,8 @@ def test_the_only_replica_keeps_its_objects_after_any_damage() -> None:
                     damage(node.data, f"{topic.name}-0{patterns[kind]}", change, older)
             # No segment with lost records is uploaded until an operator discards them.
             with site.stopped():
-                for change in ("emptied", "older"):
-                    discard = [os.environ["OTTLA_BIN"], "log", "discard", node.data / f"segments-{change}-0", "--execute"]
+                for name in ("segments-emptied", "segments-older", "directory-older"):
+                    discard = [os.environ["OTTLA_BIN"], "log", "discard", node.data / f"{name}-0", "--execute"]
                     subprocess.run(discard, check=True, stdout=subprocess.DEVNULL)
             list(pool.map(grow, topics))
         assert [topic.name for topic in topics if topic.offset(EARLIEST)] == [], "topics whose log start offset advanced"
