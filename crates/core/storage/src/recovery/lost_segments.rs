@@ -139,7 +139,9 @@ impl Log {
         let orphan = files.orphans.range(..=start).next_back().map(|(base, _)| *base);
         let orphan = orphan.filter(|base| files.has_orphan_index(*base));
         // Kafka and earlier releases trim the checkpoint later, so their crashes leave it outdated.
-        let is_current = options.clean || options.known_start.is_some();
+        // So does a crash with a full disk, which an only replica has no peer to rule out.
+        let has_peers = !options.keeps_lost_end;
+        let is_current = options.clean || (options.known_start.is_some() && has_peers);
         let trusts_epochs = is_current && self.infers_lost_first_segment();
         // A log start offset that has its own checkpoint entry may lie inside a batch.
         let is_inside_segment = options.log_start_offset >= start;
