@@ -10,7 +10,7 @@ use crate::flush::{EPOCH_FILE, epoch_path, replace};
 use crate::location::LogLocation;
 use crate::log::Log;
 
-/// What a log's files must say. Reading them needs no partition lock.
+/// The topic id and the leader epochs of an open log. Comparing them with their files needs no partition lock.
 pub struct Identity {
     loc: LogLocation,
     metadata: PartitionMetadata,
@@ -39,7 +39,7 @@ impl Identity {
 }
 
 impl Log {
-    /// Returns what the files of this log, which belongs to the topic `topic_id`, must say.
+    /// Returns the expected content of `partition.metadata` and of the leader epoch checkpoint.
     #[must_use]
     pub fn identity(&self, topic_id: Uuid) -> Identity {
         Identity {
