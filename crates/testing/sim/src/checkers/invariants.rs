@@ -9,7 +9,7 @@ use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 
 use crate::driver::Simulation;
-use crate::driver::storage::BatchKey;
+use crate::driver::storage::batches::BatchKey;
 use crate::faults::Faults;
 use crate::model::{GROUPS, PartitionId, TOPIC, TRANSACTIONS};
 use crate::mutation::ClusterMutation;

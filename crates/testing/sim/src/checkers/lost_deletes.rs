@@ -11,7 +11,7 @@ use ottla_protocol::records::BatchHeader;
 
 use super::recovery::read_log;
 use crate::driver::Simulation;
-use crate::driver::storage::BatchKey;
+use crate::driver::storage::batches::BatchKey;
 use crate::model::PartitionId;
 use crate::topology::NodeId;
 

@@ -16,7 +16,8 @@ use super::quorum;
 use super::tiered::view_of;
 use crate::driver::Simulation;
 use crate::driver::machine::Machine;
-use crate::driver::storage::{BatchKey, Storage};
+use crate::driver::storage::Storage;
+use crate::driver::storage::batches::BatchKey;
 use crate::model::{Audit, COMPETING, PartitionId, RECREATED, SHARE_STATES, Survival, TOPIC};
 use crate::mutation::ClusterMutation;
 use crate::records::{self, Entry};
@@ -143,12 +144,16 @@ impl Simulation {
             && self.now < self.faults.until + TIERED_RECOVERY_TIME_MAX
             && self.now < self.model.archive.progress_at + PROGRESS_TIME;
         let is_overdue = self.now >= self.faults.until + RECOVERY_TIME && !is_advancing;
-        match self.cluster_pending().or_else(|| self.clients.pending(&self.model)) {
+        match self.cluster_pending(&[]).or_else(|| self.clients.pending(&self.model)) {
             Some(_) if !is_overdue => Ok(false),
-            Some(_) if self.has_lost_last_copy() => Ok(true),
             Some(pending) => {
                 // Check the logs first: lost records are the more serious finding, and often the cause.
-                self.audit_logs()?;
+                let excused = self.partitions_without_intact_copy();
+                self.audit_logs(&excused)?;
+                if !excused.is_empty() && self.cluster_pending(&excused).is_none() {
+                    // The clients stop at the lost batch.
+                    return Ok(true);
+                }
                 self.check_rebuilds()?;
                 let seconds = (self.now - self.faults.until) / SECOND;
                 let message = format!("{seconds} s after the last fault, {pending}");
@@ -158,7 +163,7 @@ impl Simulation {
             None if !self.check_tiered_recovery(is_overdue)? => Ok(false),
             None => {
                 quorum::compare(self.machines.all())?;
-                self.audit_logs()?;
+                self.audit_logs(&[])?;
                 Ok(!self.start_idle_application())
             }
         }
@@ -172,8 +177,8 @@ impl Simulation {
         self.machines[id.0 as NodeId].broker()?.partitions.get(topic, index)
     }
 
-    /// Describes a part of the cluster that has not recovered.
-    fn cluster_pending(&self) -> Option<String> {
+    /// Describes a part of the cluster that has not recovered, other than the `excused` partitions.
+    fn cluster_pending(&self, excused: &[PartitionId]) -> Option<String> {
         let (machines, image) = (self.machines.all(), &self.invariants.image);
         if !self.quorum.is_settled(machines, machines[0].clock(self.now)) {
             let known: Vec<_> = machines.iter().map(Machine::quorum).collect();
@@ -186,11 +191,14 @@ impl Simulation {
         if let Some(broker) = image.brokers().find(|broker| !broker.is_active()) {
             return Some(format!("broker {} is fenced or shutting down", broker.id));
         }
-        if let Some(pending) = self.remaining_throttle().or_else(|| self.remaining_damage()) {
+        if let Some(pending) = self.remaining_throttle().or_else(|| self.remaining_damage(excused))
+        {
             return Some(pending);
         }
         image.topics().find_map(|topic| {
-            topic.partitions().find_map(|(index, partition)| {
+            let mut partitions =
+                topic.partitions().filter(|(index, _)| !excused.contains(&(topic.id, index.0)));
+            partitions.find_map(|(index, partition)| {
                 let pending = self.partition_pending((topic.id, index.0), partition)?;
                 Some(format!("{}-{index} has {pending}", topic.name))
             })
@@ -215,12 +223,15 @@ impl Simulation {
             .then(|| format!("{}, high watermarks and ends {ends:?}", describe(partition)))
     }
 
-    fn audit_logs(&mut self) -> Result<(), Violation> {
+    fn audit_logs(&mut self, excused: &[PartitionId]) -> Result<(), Violation> {
         // A retention job that is suspended has raised a log start offset without a check.
         (1..=self.topology.brokers).try_for_each(|id| self.check_expiry(id))?;
         let image = Arc::clone(&self.invariants.image);
         for topic in image.topics() {
             for (index, partition) in topic.partitions() {
+                if excused.contains(&(topic.id, index.0)) {
+                    continue;
+                }
                 let audited = self.audit_partition((topic.id, index.0), partition);
                 audited.map_err(|violation| {
                     violation.context(format_args!("{}-{index}", topic.name))

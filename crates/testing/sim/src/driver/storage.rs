@@ -1,13 +1,13 @@
-//! The disks of one machine: formatting, faults that outlive a process, and the batches that they hold.
+//! The disks of one machine: formatting, and faults that outlive a process.
+
+pub(crate) mod batches;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use bytes::Bytes;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, Timestamp};
-use ottla_protocol::records::{BatchView, batches};
 use ottla_storage::Disk;
 use ottla_storage::dirs::{FormatParams, MetadataDir, format_dirs};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind, Rng};
@@ -15,7 +15,6 @@ use ottla_testkit::{Errno, Fault, MemDisk, OpKind, Rng};
 use super::startup::CLUSTER_ID;
 use crate::model::TOPIC;
 use crate::mutation::Mutation;
-use crate::records::ProducerFields;
 use crate::topology::{NodeId, Topology};
 
 /// The operations that fail in a failed directory. Cached data stays readable.
@@ -62,32 +61,6 @@ pub(crate) enum DiskFault {
     /// One sector of the main topic's first segment in this directory is unreadable.
     BadSector(&'static str),
     Hung(&'static str),
-}
-
-/// Identifies a batch on all replicas.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct BatchKey {
-    pub(crate) topic: String,
-    pub(crate) index: i32,
-    pub(crate) offset: i64,
-    pub(crate) leader_epoch: i32,
-    pub(crate) crc: u32,
-}
-
-/// Returns the batches that a log has in remote storage, given its topic, index and first local offset.
-pub(crate) type RemoteBatches<'a> = &'a dyn Fn(&str, i32, i64) -> Vec<Bytes>;
-
-impl BatchKey {
-    fn new(topic: &str, index: i32, batch: &BatchView<'_>) -> Self {
-        let header = batch.header();
-        Self {
-            topic: topic.to_owned(),
-            index,
-            offset: header.base_offset.0,
-            leader_epoch: header.partition_leader_epoch.0,
-            crc: header.crc,
-        }
-    }
 }
 
 fn random_id(rng: &mut Rng) -> Uuid {
@@ -239,94 +212,5 @@ impl Storage {
         }
         self.restores += 1;
         self.replace(backup.crash_keep_all());
-    }
-
-    /// The batches on this disk. Each log is read up to its first gap or corrupt batch. A tiered log's remote
-    /// batches count too, because only a replica's leader epochs make them reachable.
-    pub(crate) fn batches(&self, remote: RemoteBatches<'_>) -> BTreeMap<BatchKey, Vec<u8>> {
-        self.scan(|name| name, remote)
-    }
-
-    /// The producer fields of a log's local batches.
-    pub(crate) fn producer_fields(&self, topic: &str, index: i32) -> Vec<ProducerFields> {
-        let all = self.batches(&|_, _, _| Vec::new());
-        let of_log = all.iter().filter(|(key, _)| key.topic == topic && key.index == index);
-        let fields = of_log.map(|(_, bytes)| {
-            let batch = BatchView::parse(bytes).expect("a batch that was parsed before");
-            let header = batch.header();
-            ProducerFields {
-                id: header.producer_id.0,
-                epoch: header.producer_epoch.0,
-                sequence: header.base_sequence,
-                transactional: header.is_transactional(),
-            }
-        });
-        fields.collect()
-    }
-
-    /// Like [`Storage::batches`], but includes logs that were renamed for deletion or set aside as strays.
-    pub(crate) fn batches_with_removed(
-        &self,
-        remote: RemoteBatches<'_>,
-    ) -> BTreeMap<BatchKey, Vec<u8>> {
-        self.scan(
-            |name| {
-                let is_removed =
-                    ["-delete", "-stray", "-future"].iter().any(|suffix| name.ends_with(suffix));
-                name.rsplit_once('.')
-                    .filter(|_| is_removed)
-                    .map_or(name, |(partition, _)| partition)
-            },
-            remote,
-        )
-    }
-
-    fn scan(
-        &self,
-        partition_name: fn(&str) -> &str,
-        remote: RemoteBatches<'_>,
-    ) -> BTreeMap<BatchKey, Vec<u8>> {
-        let (mut found, mut ends) = (BTreeMap::new(), BTreeMap::new());
-        let paths = self.disk.tree();
-        for path in paths.iter().filter(|path| path.trim_end_matches(".swap").ends_with(".log")) {
-            let Some((dir, file)) = path.rsplit_once('/') else { continue };
-            let name =
-                dir.rsplit('/').next().and_then(|name| partition_name(name).rsplit_once('-'));
-            let Some((topic, Ok(index))) = name.map(|(topic, index)| (topic, index.parse())) else {
-                continue;
-            };
-            let base = file
-                .trim_end_matches(".swap")
-                .trim_end_matches(".log")
-                .parse::<i64>()
-                .expect("a segment name");
-            let end = ends.entry(dir).or_insert_with(|| {
-                for bytes in remote(topic, index, base) {
-                    let batch = BatchView::parse(&bytes).expect("a batch that was parsed before");
-                    found.insert(BatchKey::new(topic, index, &batch), bytes.to_vec());
-                }
-                base
-            });
-            // Compaction leaves gaps only inside segments. Its output overlaps the segments that it replaces.
-            let is_compacted = self.topology.cleanup(topic).compacts() && base <= *end;
-            let mut next = if is_compacted { base } else { *end };
-            let bytes = self.disk.get(path).unwrap_or_default();
-            for batch in batches(&bytes).map_while(Result::ok) {
-                let header = batch.header();
-                let gap = header.base_offset.0 - next;
-                if gap < 0 || (gap > 0 && !is_compacted) || batch.verify_crc().is_err() {
-                    break;
-                }
-                let mut key = BatchKey::new(topic, index, &batch);
-                if is_compacted {
-                    // Each replica rewrites the batch at its own time.
-                    key.crc = 0;
-                }
-                found.entry(key).or_insert_with(|| batch.bytes().to_vec());
-                next = header.last_offset().0 + 1;
-                *end = next.max(*end);
-            }
-        }
-        found
     }
 }

@@ -17,7 +17,7 @@ use super::Faults;
 use super::change::Change;
 use super::schedule::{Fault, FaultKind};
 use crate::Mutation;
-use crate::driver::storage::BatchKey;
+use crate::driver::storage::batches::BatchKey;
 use crate::driver::{Event, Simulation};
 use crate::model::{JOURNAL, PartitionId, TOPIC};
 use crate::time::SECOND;
@@ -124,9 +124,10 @@ impl Simulation {
         self.damage_some_logs(id);
     }
 
-    /// Describes a damaged replica that has not healed yet.
-    pub(crate) fn remaining_damage(&self) -> Option<String> {
-        self.faults.log_damage.iter().find_map(|damage| {
+    /// Describes a damaged replica that has not healed yet, unless its partition is `excused`.
+    pub(crate) fn remaining_damage(&self, excused: &[PartitionId]) -> Option<String> {
+        let all = self.faults.log_damage.iter();
+        all.filter(|damage| !excused.contains(&damage.partition)).find_map(|damage| {
             let (topic, index) = damage.partition;
             let replica = self.machines[damage.node].broker()?.partitions.get(topic, index)?;
             let found = replica.with_replica(|log, _| describe_damage(log));
@@ -136,9 +137,10 @@ impl Simulation {
         })
     }
 
-    /// Whether a damaged batch has no intact copy left, because a deletion or a disaster has removed it from the other replicas.
-    pub(crate) fn has_lost_last_copy(&self) -> bool {
-        self.faults.log_damage.iter().any(|damage| {
+    /// Returns the partitions in which a damaged batch has no intact copy left, because a deletion or a disaster has removed
+    /// it from the other replicas.
+    pub(crate) fn partitions_without_intact_copy(&self) -> Vec<PartitionId> {
+        let lost = self.faults.log_damage.iter().filter(|damage| {
             let (id, (topic, index)) = (BrokerId(damage.node as i32), damage.partition);
             let find = |log: &Log| {
                 let check = log.examine(Offset(damage.offsets.start)).ok()??;
@@ -155,7 +157,8 @@ impl Simulation {
                 offsets.is_some_and(|offsets| !offsets.contains(&offset))
             };
             state.replicas.iter().filter(|other| **other != id).all(lacks_offset)
-        })
+        });
+        lost.map(|damage| damage.partition).collect()
     }
 
     /// Whether a fault has damaged a file of one of the node's logs.

@@ -1,11 +1,9 @@
 //! Decides whether the guarantee covers a change of a segment.
 
 use std::ops::Range;
-use std::path::Path;
 
-use ottla_protocol::ids::{BrokerId, Offset, PartitionIndex};
+use ottla_protocol::ids::{BrokerId, Offset};
 use ottla_protocol::records::batches;
-use ottla_storage::checkpoint;
 
 use super::{LogDamage, Victim};
 use crate::driver::Simulation;
@@ -50,14 +48,8 @@ impl Simulation {
         (!self.faults.log_damage.iter().any(is_on_others)).then_some(rest)
     }
 
-    /// Returns the checkpointed recovery point of the log that has the file `path`; 0 if that checkpoint is damaged.
     pub(super) fn recovery_point(&self, victim: &Victim, path: &str) -> Offset {
-        let log_dir = Path::new(path).ancestors().nth(2).expect("a partition's file");
-        let disk = &self.machines[victim.node].storage.disk;
-        let points =
-            checkpoint::read(disk, log_dir, checkpoint::RECOVERY_POINT).unwrap_or_default();
-        let point = points.offsets.get(&(victim.topic.clone(), PartitionIndex(victim.id.1)));
-        point.copied().filter(|_| points.is_verified).unwrap_or(Offset::ZERO)
+        self.machines[victim.node].storage.recovery_point(path, &victim.topic, victim.id.1)
     }
 
     fn is_compacted(&self, victim: &Victim) -> bool {
