@@ -23,9 +23,6 @@ pub(crate) const SCAN_CHUNK: usize = 256 << 10;
 pub(crate) const HEADERS_ONLY: u32 = 8 << 10;
 /// The read size for the next batch header after the scanner has skipped a large batch's records.
 const SEEK_HEADER: usize = 512;
-/// The largest batch that is read whole for its CRC check. Larger ones are read in chunks, because
-/// their length may be corrupt.
-const VERIFY_WHOLE_BYTES_MAX: u32 = 2 << 20;
 
 /// The header fields of a log entry: a record batch, or a message of format 0 or 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -294,20 +291,23 @@ impl<'f> Scanner<'f> {
     }
 
     /// Verifies the checksum of the entry at `position`. The inner error describes a corrupt entry.
+    ///
+    /// A batch is read in chunks, because its length may be corrupt, and because a chunk stays in the CPU's cache.
     pub(crate) fn verify(
         &mut self,
         position: u32,
         entry: &Entry,
     ) -> io::Result<Result<(), String>> {
-        let header = match entry.header {
-            Some(header) if entry.size > VERIFY_WHOLE_BYTES_MAX => header,
-            _ => return Ok(entry.verify(self.read_entry(position, entry)?)),
+        let Some(header) = entry.header else {
+            return Ok(entry.verify(self.read_entry(position, entry)?));
         };
-        let end = position + entry.size;
+        let (mut at, end) = (position + CRC_START as u32, position + entry.size);
         let mut computed = 0;
-        for at in (position + CRC_START as u32..end).step_by(SCAN_CHUNK) {
-            computed =
-                crc32c_append(computed, self.bytes(at, SCAN_CHUNK.min((end - at) as usize))?);
+        while at < end {
+            let buffered = self.buffered_from(at);
+            let len = if buffered > 0 { buffered } else { SCAN_CHUNK }.min((end - at) as usize);
+            computed = crc32c_append(computed, self.bytes(at, len)?);
+            at += len as u32;
         }
         let error =
             BatchError::Crc { base_offset: header.base_offset, stored: header.crc, computed };
@@ -326,11 +326,14 @@ impl<'f> Scanner<'f> {
         read.map(drop)
     }
 
+    /// The number of bytes from `position` on that the buffer holds.
+    fn buffered_from(&self, position: u32) -> usize {
+        let skip = position.checked_sub(self.buffer_at);
+        skip.map_or(0, |skip| self.buffer.len().saturating_sub(skip as usize))
+    }
+
     fn bytes(&mut self, position: u32, len: usize) -> io::Result<&[u8]> {
-        let is_buffered = position
-            .checked_sub(self.buffer_at)
-            .is_some_and(|skip| skip as usize + len <= self.buffer.len());
-        if !is_buffered {
+        if self.buffered_from(position) < len.max(1) {
             let want = len.max(self.chunk.min((self.end - position) as usize));
             match self.fill(position, want) {
                 Err(error)
