@@ -134,6 +134,8 @@ def test_a_service_manager_is_told_on(where):
 
 def test_a_node_without_a_usable_directory_ends_with_1_and_says_why():
     node = Node().start()
+    # The node accepts connections before it logs that it is ready, and that line must not become the last one.
+    create_topic(node.address, "first")
     # Every name in the directory is gone: what a disk looks like that was pulled out.
     node.data.rename(node.directory / "gone")
     node.data.write_text("")
