@@ -566,6 +566,17 @@ impl Log {
         }
         Ok(())
     }
+
+    /// Forgets the leader epochs, and durably deletes their checkpoint. This works on a full disk.
+    pub(crate) fn remove_epochs(&mut self) -> Result<(), StorageError> {
+        self.epochs.clear();
+        self.unsynced.epochs.change();
+        let mut directory = self.loc.directory.lock();
+        self.loc.remove(&epoch_path(&self.loc))?;
+        // Prevent a running flush from recreating the checkpoint file with the old leader epochs.
+        directory.epochs = self.unsynced.epochs.made;
+        self.loc.sync_dir()
+    }
 }
 
 /// Returns the path of `leader-epoch-checkpoint`.

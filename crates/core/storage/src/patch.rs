@@ -184,16 +184,17 @@ impl Log {
         self.rebuild_indexes_of(at)
     }
 
-    /// Lets reads pass a site whose damage is not proven, and that no peer contradicts.
+    /// Lets reads pass a site whose damage is not proven, and that no peer contradicts. A gap at the start of the log
+    /// raises the log start offset, unless a peer's log starts that early too.
     ///
     /// # Errors
     /// [`StorageError::Changed`] if the site is outdated.
-    pub fn accept(&mut self, site: &DamageSite) -> Result<(), StorageError> {
+    pub fn accept(&mut self, site: &DamageSite, is_in_peers_log: bool) -> Result<(), StorageError> {
         let at = self.current_segment(&site.version, site.extent.base)?;
         self.trusted.on_rewrite();
         if site.damage.kind == DamageKind::Epoch {
             self.trusted.ignores_epochs = true;
-        } else if at == 0 && site.extent.size == 0 && !self.is_tiered() {
+        } else if at == 0 && site.extent.size == 0 && !self.is_tiered() && !is_in_peers_log {
             self.increase_log_start_offset(site.extent.end);
         } else if let Some(segment) = self.segments.get_mut(at) {
             segment.is_end_confirmed = true;

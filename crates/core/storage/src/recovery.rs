@@ -136,7 +136,8 @@ impl Log {
         log.trusted.has_replaced_segments = files.has_replaced_segments;
         log.trusted.unreplayed_from = files.unreplayed_from;
         log.load_epochs(&files, options, &mut recovery)?;
-        log.examine_orphans(&mut files, options)?;
+        let recovery_point = log.examine_orphans(&mut files, options)?;
+        let options = OpenLog { recovery_point, ..options };
         let lineage_start = log.epochs.entries().first().map(|entry| entry.start_offset);
         if files.segments.is_empty() {
             log.create_first(&files, options)?;
@@ -169,7 +170,7 @@ impl Log {
         let last_batch = last_batch.filter(|_| rebuilt_from.is_none() && !below_start);
         log.check_last_epoch(last_batch, &mut recovery)?;
         recovery.wrong_epochs = recovery.wrong_epochs.or(recovery.disputed_epoch.take());
-        log.trim_epochs();
+        log.trim_epochs(options);
         log.extend_lineage()?;
         log.correct_local_epochs(rebuilt_from.unwrap_or(log.next_offset), options.leader_epoch)?;
         log.load_producers(rebuilt_from.map(|from| from.max(options.recovery_point)))?;
@@ -247,7 +248,7 @@ impl Log {
         self.unsynced.dir_entries.change();
         self.unsynced.flushed = start;
         self.unsynced.cap(start);
-        self.trim_epochs();
+        self.trim_epochs(options);
         Ok(())
     }
 
@@ -266,10 +267,13 @@ impl Log {
         self.assume_lost_epochs(options, bytes.is_empty() || report.wrong_epochs.is_some())
     }
 
-    fn trim_epochs(&mut self) {
+    fn trim_epochs(&mut self, options: OpenLog) {
         // A log without records keeps the epoch at its end, because no batch shows which history it belongs to.
-        let is_empty = self.log_start == self.next_offset;
-        let kept_end = if is_empty { self.next_offset.plus(1) } else { self.next_offset };
+        // No batch confirms that epoch either, so the metadata must have reached it.
+        let epochs = self.epochs.epoch_at(self.next_offset).zip(options.leader_epoch);
+        let is_future_epoch = epochs.is_some_and(|(listed, reached)| listed > reached);
+        let keeps_end = self.log_start == self.next_offset && !is_future_epoch;
+        let kept_end = if keeps_end { self.next_offset.plus(1) } else { self.next_offset };
         let has_trimmed_end = self.epochs.truncate_from_end(kept_end);
         let has_trimmed_start = self.epochs.truncate_from_start(self.log_start);
         if has_trimmed_end || has_trimmed_start {

@@ -22,7 +22,7 @@ pub use self::retention::RetentionWait;
 pub(crate) use self::start_marker::parse_start_marker;
 use crate::epochs::{EpochCache, ObservedEpochs};
 use crate::error::{Context, StorageError};
-use crate::flush::{epoch_path, replace};
+use crate::flush::replace;
 use crate::location::ext;
 use crate::log::Log;
 use crate::producers::{ProducerState, Producers};
@@ -320,13 +320,7 @@ impl Log {
     pub(crate) fn remove_tiered_files(&mut self) -> Result<(), StorageError> {
         self.remove_segments()?;
         self.remove_snapshots()?;
-        self.epochs.clear();
-        self.unsynced.epochs.change();
-        let mut directory = self.loc.directory.lock();
-        self.loc.remove(&epoch_path(&self.loc))?;
-        // Prevent a running flush from recreating the checkpoint file with the old leader epochs.
-        directory.epochs = self.unsynced.epochs.made;
-        self.loc.sync_dir()
+        self.remove_epochs()
     }
 
     /// Writes and syncs the producer snapshot at `offset`. The caller must sync the directory.

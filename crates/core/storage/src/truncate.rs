@@ -297,6 +297,10 @@ impl Log {
             // deleted.
             self.remove_snapshots()?;
             self.remove_segments()?;
+            if self.infers_lost_first_segment() {
+                // After a crash, the old leader epochs would pass for the evidence of a lost segment before the new one.
+                self.remove_epochs()?;
+            }
         }
         // A full disk may reject the new segment, and the log is still read then.
         self.producers = Producers::default();

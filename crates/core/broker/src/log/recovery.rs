@@ -90,7 +90,10 @@ impl RecoveryState {
     pub(super) fn known_start(&self, topic: &TopicImage, index: PartitionIndex) -> Option<Offset> {
         let key = (topic.name.to_string(), index);
         let is_listed = self.topic_ids.lock().get(&key) == Some(&checkpoint::fingerprint(topic.id));
-        is_listed.then(|| self.first_segments.lock().get(&key).copied().unwrap_or(Offset::ZERO))
+        let is_younger_than_checkpoint = self.has_verified_recovery_points
+            && self.entry(checkpoint::RECOVERY_POINT, &topic.name, index).is_none();
+        let first = self.first_segments.lock().get(&key).copied().unwrap_or(Offset::ZERO);
+        (is_listed || is_younger_than_checkpoint).then_some(first)
     }
 
     /// Whether the directory last held a log of another topic with this name.

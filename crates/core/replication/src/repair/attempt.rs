@@ -288,7 +288,7 @@ impl ReplicaManager {
                 Outcome::Failed(failure)
             });
         }
-        partition.mend_log(|log| log.accept(&site))??;
+        partition.mend_log(|log| log.accept(&site, has_misfit))??;
         let (name, damage) = (&partition.name, &site.damage);
         tracing::warn!(
             "serving {name} from offset {} on as it is, although {}: {reasons}",

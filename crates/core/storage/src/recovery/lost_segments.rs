@@ -27,12 +27,13 @@ impl Files {
 }
 
 impl Log {
-    /// Replaces a lost first segment with an empty one, and deletes the orphaned index files that prove nothing.
+    /// Replaces a lost first segment with an empty one, and deletes the orphaned index files that prove nothing. Returns
+    /// the recovery point, which then lies behind that segment.
     pub(super) fn examine_orphans(
         &mut self,
         files: &mut Files,
         options: OpenLog,
-    ) -> Result<(), StorageError> {
+    ) -> Result<Offset, StorageError> {
         let is_mirror = self.settings.topic.ottla_mirror_state.is_some();
         let is_examined = self.loc.policy.is_some() && !is_mirror;
         if is_examined && let Some(base) = self.lost_first_segment(files, options) {
@@ -57,6 +58,7 @@ impl Log {
         {
             self.insert_first_segment(start, files, options)?;
         }
+        let recovery_point = self.recovery_point_past_lost_start(options);
         for (base, sizes) in std::mem::take(&mut files.orphans) {
             let is_kept = is_examined && sizes.index.is_some() && self.mark_gap_at(base);
             let found = [
@@ -71,7 +73,19 @@ impl Log {
                 self.loc.remove(&self.loc.path(base, ext))?;
             }
         }
-        Ok(())
+        Ok(recovery_point)
+    }
+
+    /// Crash recovery must not truncate the log at a lost first segment, because the loss may be only a suspicion.
+    fn recovery_point_past_lost_start(&self, options: OpenLog) -> Offset {
+        match self.segments.as_slice() {
+            [first, second, ..]
+                if first.precedes_orphan || self.trusted.has_inferred_first_segment =>
+            {
+                options.recovery_point.max(second.base)
+            }
+            _ => options.recovery_point,
+        }
     }
 
     /// Continues a log that ends below its recovery point in a new segment there, so that no offset is assigned twice.
@@ -128,8 +142,9 @@ impl Log {
     fn lost_first_segment(&self, files: &Files, options: OpenLog) -> Option<Offset> {
         let first = self.segments.first()?.base;
         let start = self.known_start(options)?;
-        // Crash recovery would truncate the log at a gap above the recovery point.
-        if start >= first || options.recovery_point < first {
+        // The log may have been restarted at `first` since the checkpoint, so only its own files count then.
+        let is_outdated = options.recovery_point < first;
+        if start >= first || (is_outdated && (self.is_tiered() || self.epochs.latest().is_none())) {
             return None;
         }
         if self.is_tiered() {

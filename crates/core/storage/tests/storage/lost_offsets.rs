@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use ottla_protocol::ids::Offset;
+use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_storage::discard::{Discard, Evidence};
 use ottla_storage::{Disk, LocalRetention, OpenLog, Plan};
 use ottla_testkit::{MemDisk, WithTopic};
@@ -285,4 +285,49 @@ fn a_lost_first_segment_is_repaired_if_the_log_starts_inside_a_batch() {
     };
     log.apply_patch(&site, &patch, at(0)).unwrap();
     assert!(raw_from(&log, Offset(4)) == retained);
+}
+
+#[test]
+fn a_first_segment_that_is_lost_above_the_recovery_point_is_noticed_after_every_crash() {
+    let mut settings = one_segment();
+    settings.keeps_start_locally = true;
+    let (disk, mut log, _) = transactions(&settings);
+    log.roll(at(0)).unwrap();
+    log.close(at(0)).unwrap();
+    remove_first_segment_with_indexes(&disk);
+    for crash in 0..2 {
+        let options = OpenLog { known_start: Some(Offset(0)), ..unclean(Offset(3)) };
+        let log = open_verifying(&disk, settings.clone(), options);
+        let offsets = log.log_start_offset()..log.log_end_offset();
+        assert_eq!(offsets, Offset(0)..Offset(9), "crash {crash}");
+        assert_eq!(first_damage(&log).unwrap().damage.offset, Offset(0), "crash {crash}");
+    }
+}
+
+#[test]
+fn no_crash_during_a_full_truncation_looks_like_a_lost_first_segment() {
+    let mut settings = one_segment();
+    settings.keeps_start_locally = true;
+    for seed in 0..300 {
+        let (disk, mut log, _) = transactions(&settings);
+        log.close(at(0)).unwrap();
+        let options = OpenLog { known_start: Some(Offset(0)), ..unclean(Offset(9)) };
+        let mut log = open_verifying(&disk, settings.clone(), OpenLog { clean: true, ..options });
+        disk.crash_after_ops(seed % 30);
+        let is_truncated = log.truncate_fully_and_start_at(Offset(50), at(0).wall).is_ok();
+        let log = open_verifying(&disk.crash(seed), settings.clone(), options);
+        assert!(first_damage(&log).is_none(), "seed {seed}");
+        assert!(!is_truncated || log.log_start_offset() == Offset(50), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_log_without_records_keeps_no_leader_epoch_that_the_metadata_has_not_reached() {
+    for (reached, expected) in [(LeaderEpoch(EPOCH.0 - 1), None), (EPOCH, Some(EPOCH))] {
+        let (disk, mut log, _) = transactions(&one_segment());
+        log.close(at(0)).unwrap();
+        remove_first_segment_with_indexes(&disk);
+        let options = OpenLog { leader_epoch: Some(reached), ..unclean(Offset(0)) };
+        assert_eq!(open_verifying(&disk, one_segment(), options).latest_epoch(), expected);
+    }
 }

@@ -468,3 +468,22 @@ fn a_damaged_replica_keeps_its_log_without_a_spare_isr_member_or_an_undamaged_pe
         assert!(issues[0].contains(obstacle), "{issues:?}");
     }
 }
+
+#[test]
+fn the_loss_of_a_first_segment_that_the_peers_have_compacted_away_raises_no_log_start_offset() {
+    let mut cluster = start(4, &[2, 3, 4]);
+    cluster.set_cleaner_threads(2, "0");
+    cluster.compact();
+    cluster.stop_replica(2);
+    let (disk, prefix) = (&cluster.disks[1], format!("/data/t-0/{:020}.", 0));
+    for path in disk.tree().iter().filter(|path| path.starts_with(&prefix)) {
+        disk.remove_file(Path::new(path)).unwrap();
+    }
+    cluster.start_node(2);
+    cluster.await_isr(2);
+    cluster.replica(2, "t").report_damage(Offset(0));
+    cluster.run_for(15_000);
+    assert_eq!([2, 3, 4].map(|id| cluster.log_start(id, "t")), [0; 3]);
+    assert_eq!(cluster.issues(2, "corrupt-batch"), Vec::<String>::new());
+    assert!(cluster.has_value(2, "traffic"));
+}

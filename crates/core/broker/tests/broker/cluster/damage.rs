@@ -306,7 +306,7 @@ fn a_record_that_is_acknowledged_after_its_segment_was_deleted_survives_a_crash(
     let mut cluster = start(&[2]);
     cluster.configure((2, "t"), &[("internal.segment.bytes", "100000"), ("flush.messages", "1")]);
     cluster.remove_segment(2, 9);
-    cluster.produce(2, "t", "later");
+    assert_eq!(cluster.produce(2, "t", "later"), Some((0, RECORDS)));
     cluster.run_for(5000);
     cluster.kill(2);
     cluster.start_node(2);
