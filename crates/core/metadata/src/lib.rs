@@ -74,7 +74,7 @@ pub use image::{
 };
 pub use loader::Loader;
 pub use log_lineage::Lineage;
-pub use log_report::LogReport;
+pub use log_report::{LogReport, ShortenedLogs};
 pub use metadata_end::MetadataEnd;
 pub use random::{Random, SplitMix64};
 pub use record::VersionedRecord;

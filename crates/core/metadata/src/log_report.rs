@@ -5,12 +5,14 @@
 //! ignore. Each entry holds the fields of [`LogReport`] in order, big-endian. Any change to this
 //! format requires a new tag.
 
+use std::collections::BTreeSet;
+
 use bytes::{Buf, BufMut};
 use ottla_protocol::Uuid;
 use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::ids::{LeaderEpoch, Offset, PartitionIndex};
 use ottla_protocol::messages::BrokerHeartbeatRequest;
-use ottla_protocol::private_tags::LOG_REPORT;
+use ottla_protocol::private_tags::{LOG_REPORT, PrivateField, SHORTENED_LOGS};
 
 const ENTRY_BYTES: usize = 36;
 
@@ -78,5 +80,31 @@ impl LogReport {
             }
         };
         Some(entries.iter().take(Self::PER_HEARTBEAT_MAX).map(decode).collect())
+    }
+}
+
+/// The reported logs that end below their recovery point, so that they are known to have lost records.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ShortenedLogs(pub BTreeSet<(Uuid, PartitionIndex)>);
+
+impl PrivateField for ShortenedLogs {
+    const TAG: u32 = SHORTENED_LOGS;
+
+    fn encode(&self) -> Vec<u8> {
+        let mut data = Vec::new();
+        for (topic_id, index) in &self.0 {
+            data.put_slice(&topic_id.0);
+            data.put_i32(index.0);
+        }
+        data
+    }
+
+    fn decode(mut data: &[u8]) -> Option<Self> {
+        let mut logs = BTreeSet::new();
+        while !data.is_empty() {
+            let topic_id = Uuid::from_u128(data.try_get_u128().ok()?);
+            logs.insert((topic_id, PartitionIndex(data.try_get_i32().ok()?)));
+        }
+        Some(Self(logs))
     }
 }

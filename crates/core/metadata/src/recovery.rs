@@ -12,10 +12,11 @@ use std::time::Duration;
 use crate::log_lineage::{History, Lineage};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset};
 use ottla_protocol::messages::BrokerHeartbeatRequest;
+use ottla_protocol::private_tags::PrivateField;
 
 use crate::image::convert::raw_ids;
 use crate::image::{Image, Indexed, LeaderRecovery, PartitionId, PartitionImage};
-use crate::log_report::LogReport;
+use crate::log_report::{LogReport, ShortenedLogs};
 use crate::recovery_history::RecoveryHistory;
 
 /// How often the controller checks all leaderless partitions for a replica that it can elect
@@ -62,6 +63,8 @@ struct Offline {
     positions: BTreeMap<BrokerId, Position>,
     /// The lineages of the logs in `positions`. An earlier release sends none.
     lineages: BTreeMap<BrokerId, Lineage>,
+    /// The logs in `positions` that are known to have lost records.
+    shortened: BTreeSet<BrokerId>,
     logged: Option<OfflineReason>,
 }
 
@@ -100,6 +103,7 @@ impl Recovery {
         for offline in self.offline.values_mut() {
             offline.positions.remove(&id);
             offline.lineages.remove(&id);
+            offline.shortened.remove(&id);
         }
         self.scan_soon(id);
     }
@@ -121,6 +125,7 @@ impl Recovery {
         let reports = LogReport::read(request);
         let mut is_new = self.can_report.insert(broker, reports.is_some()).is_none();
         let mut lineages = Lineage::read(&request.unknown_tagged_fields);
+        let shortened = ShortenedLogs::read(&request.unknown_tagged_fields).unwrap_or_default();
         for report in reports.into_iter().flatten() {
             let lineage = lineages.next();
             let id = PartitionId { topic: report.topic_id, index: report.partition };
@@ -132,6 +137,9 @@ impl Recovery {
                 let offline = self.entry(id, partition);
                 is_new |= offline.positions.insert(broker, position) != Some(position);
                 offline.lineages.extend(lineage.map(|lineage| (broker, lineage)));
+                if shortened.0.contains(&(id.topic, id.index)) {
+                    offline.shortened.insert(broker);
+                }
             }
         }
         if is_new {
@@ -146,6 +154,7 @@ impl Recovery {
             deadline: None,
             positions: BTreeMap::new(),
             lineages: BTreeMap::new(),
+            shortened: BTreeSet::new(),
             logged: None,
         };
         let offline = self.offline.entry(id).or_insert_with(new);
@@ -309,7 +318,11 @@ impl Scan<'_> {
         let best_has_records = best.is_some_and(|best| offline.has_records(best));
         // Only the last leader can show that the partition is really empty.
         let position = best.and_then(|best| offline.positions.get(&best)).copied();
+        // An absent replica may have what the longest log, or the last leader's, is known to have lost.
+        let has_known_loss =
+            [best, last].into_iter().flatten().any(|id| offline.shortened.contains(&id));
         let looks_intact = (best_has_records || best == last)
+            && !has_known_loss
             && position.is_some_and(|log| log.last_epoch != LogReport::EMPTIED);
         let may_return = |id| {
             self.image

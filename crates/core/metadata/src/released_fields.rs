@@ -2,7 +2,8 @@
 
 use crate::{
     DamagedReplicas, Demand, DiskCondition, DiskReport, ExplicitMinIsr, Lineage, LogReport,
-    MetadataEnd, RestoredTopic, StorageReport, SyncedTopics, UnreadableReplicas, WallClock,
+    MetadataEnd, RestoredTopic, ShortenedLogs, StorageReport, SyncedTopics, UnreadableReplicas,
+    WallClock,
 };
 use ottla_protocol::Uuid;
 use ottla_protocol::codec::UnknownTaggedFields;
@@ -57,6 +58,12 @@ fn the_fields_of_a_heartbeat_have_their_released_bytes() {
     Lineage::attach([&lineage], &mut fields);
     assert_released("Lineage", &fields);
     assert_eq!(Lineage::read(&fields).collect::<Vec<_>>(), [lineage]);
+
+    let shortened = ShortenedLogs([(ID, PartitionIndex(2))].into());
+    let mut fields = UnknownTaggedFields::default();
+    shortened.attach(&mut fields);
+    assert_released("ShortenedLogs", &fields);
+    assert_eq!(ShortenedLogs::read(&fields), Some(shortened));
 
     let mut fields = UnknownTaggedFields::default();
     WallClock(Timestamp(1)).attach(&mut fields);

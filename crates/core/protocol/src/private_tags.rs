@@ -117,4 +117,6 @@ private_tags! {
     NODE_USER = 20_323 in DescribeUserScramCredentials;
     /// See [`AclCaller`].
     ACL_CALLER = 20_324 in DescribeAcls;
+    /// Names the logs in [`LOG_REPORT`] that have lost synced records, `ottla_metadata::ShortenedLogs`.
+    SHORTENED_LOGS = 20_325 in BrokerHeartbeat;
 }

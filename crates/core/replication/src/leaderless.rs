@@ -7,10 +7,11 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::Ordering;
 
 use ottla_locks::Mutex;
-use ottla_metadata::{Image, Lineage, LogReport};
+use ottla_metadata::{Image, Lineage, LogReport, ShortenedLogs};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_protocol::messages::BrokerHeartbeatRequest;
+use ottla_protocol::private_tags::PrivateField;
 use ottla_storage::Log;
 
 use crate::partition::Partition;
@@ -18,7 +19,13 @@ use crate::partitions::Partitions;
 
 /// The log positions to report, at most one per local replica. The next heartbeat sends those at the front.
 #[derive(Default)]
-pub(crate) struct Leaderless(Mutex<VecDeque<(LogReport, Lineage)>>);
+pub(crate) struct Leaderless(Mutex<VecDeque<Report>>);
+
+struct Report {
+    position: LogReport,
+    lineage: Lineage,
+    is_shortened: bool,
+}
 
 impl Leaderless {
     /// Rereads the log positions of the leaderless replicas of `topics`. Returns whether there are any.
@@ -38,29 +45,29 @@ impl Leaderless {
                 if replica.has_deferred_changes() {
                     return None;
                 }
-                let was_emptied = replica.was_emptied.load(Ordering::Acquire);
+                let shortened_to = Offset(replica.shortened_to.load(Ordering::Acquire));
                 let report = replica.with_replica(|log, offsets| {
-                    let is_emptied = was_emptied && offsets.log_end == offsets.log_start;
                     let log_end = offsets.log_end;
-                    let last_epoch = if is_emptied {
+                    let is_shortened = log_end == shortened_to;
+                    let last_epoch = if is_shortened && log_end == offsets.log_start {
                         LogReport::EMPTIED
                     } else {
                         last_epoch(log, state.last_leader() == Some(node_id))
                     };
-                    let report = LogReport {
+                    let position = LogReport {
                         topic_id: topic.id,
                         partition: index,
                         leader_epoch: state.leader_epoch,
                         last_epoch,
                         log_end,
                     };
-                    (report, lineage(log, offsets.high_watermark))
+                    Report { position, lineage: lineage(log, offsets.high_watermark), is_shortened }
                 });
                 report.ok()
             }));
         }
         let mut reports = self.0.lock();
-        reports.retain(|(report, _)| !topics.contains(&report.topic_id));
+        reports.retain(|report| !topics.contains(&report.position.topic_id));
         let has_any = !updated.is_empty();
         reports.extend(updated);
         has_any
@@ -70,10 +77,16 @@ impl Leaderless {
     pub(crate) fn attach(&self, request: &mut BrokerHeartbeatRequest) {
         let mut reports = self.0.lock();
         let sent = reports.len().min(LogReport::PER_HEARTBEAT_MAX);
-        let positions: Vec<_> = reports.range(..sent).map(|(report, _)| *report).collect();
+        let positions: Vec<_> = reports.range(..sent).map(|report| report.position).collect();
         LogReport::attach(&positions, request);
-        let lineages = reports.range(..sent).map(|(_, lineage)| lineage);
+        let lineages = reports.range(..sent).map(|report| &report.lineage);
         Lineage::attach(lineages, &mut request.unknown_tagged_fields);
+        let shortened = reports.range(..sent).filter(|report| report.is_shortened);
+        let ids = shortened.map(|report| (report.position.topic_id, report.position.partition));
+        let shortened = ShortenedLogs(ids.collect());
+        if !shortened.0.is_empty() {
+            shortened.attach(&mut request.unknown_tagged_fields);
+        }
         reports.rotate_left(sent);
     }
 }
@@ -104,8 +117,8 @@ fn last_epoch(log: &Log, is_last_leader: bool) -> LeaderEpoch {
 }
 
 impl Partition {
-    /// Keeps unclean recovery from mistaking this log, which has lost all its records, for an empty partition.
-    pub fn mark_emptied(&self) {
-        self.was_emptied.store(true, Ordering::Release);
+    /// Tells unclean recovery that this log has lost its end, until the log grows again.
+    pub fn mark_shortened(&self) {
+        self.shortened_to.store(self.log_end_offset().0, Ordering::Release);
     }
 }

@@ -1,7 +1,7 @@
 //! Finds, at startup, the logs that lack records for another reason than a torn write.
 //!
-//! Such a log refutes the restart proof. If it has no record left, a marker file distinguishes it from the log
-//! of an empty partition, also after further restarts.
+//! Such a log refutes the restart proof. If it has lost synced records, or all of them, unclean recovery must
+//! not take it for complete. A marker file keeps that knowledge across further restarts.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use ottla_protocol::ids::Offset;
 use ottla_storage::dirs::{DirsError, files};
 use ottla_storage::{Disk, Log, OpenLog, RecoveryReport};
 
-const EMPTIED_MARKER: &str = "ottla-emptied";
+const SHORTENED_MARKER: &str = "ottla-emptied";
 
 /// The evidence that [`Log::open`] destroys.
 pub(super) struct Inspection {
@@ -55,27 +55,26 @@ impl Inspection {
     }
 }
 
-/// Updates a log's marker. Returns whether the partition is leaderless and the log has lost all its records.
-pub(super) fn track_emptied(
+/// Updates a log's marker. Returns whether the partition is leaderless and the log has lost its end, now or before.
+pub(super) fn track_shortened(
     disk: &dyn Disk,
     dir: &Path,
     log: &Log,
     partition: &PartitionImage,
-    is_damaged: bool,
+    has_lost_end: bool,
 ) -> Result<bool, DirsError> {
-    let marker = dir.join(EMPTIED_MARKER);
+    let marker = dir.join(SHORTENED_MARKER);
     let end = log.log_end_offset();
     // The marker lapses with the next election. One from an earlier release holds only the offset.
     let content = format!("{end} {}", partition.leader_epoch).into_bytes();
     let found = files::read(disk, &marker)?;
     let is_current = found.as_ref() == Some(&content);
     let is_marked = is_current || found == Some(end.to_string().into_bytes());
-    let is_emptied =
-        (is_damaged || is_marked) && end == log.log_start_offset() && partition.leader().is_none();
-    if is_emptied && !is_current {
+    let is_shortened = (has_lost_end || is_marked) && partition.leader().is_none();
+    if is_shortened && !is_current {
         files::replace(disk, &marker, &content)?;
-    } else if !is_emptied && found.is_some() {
+    } else if !is_shortened && found.is_some() {
         files::remove(disk, &marker)?;
     }
-    Ok(is_emptied)
+    Ok(is_shortened)
 }

@@ -19,7 +19,7 @@ use ottla_storage::dirs::{self, PartitionMetadata};
 use ottla_storage::{Log, LogSettings, OpenLog, RecoveryReport, StorageError, checkpoint};
 
 use super::claims::{CLAIM_TIMEOUT, log_name};
-use super::damage::{Inspection, track_emptied};
+use super::damage::{Inspection, track_shortened};
 use super::postponed::OpenFailure;
 use super::recovery::RecoveryState;
 use super::repair::request_repair;
@@ -196,8 +196,8 @@ impl LogManager {
                 if partition.replicas.len() > 1 {
                     opened.restore_high_watermark(high_watermark);
                 }
-                if findings.is_emptied {
-                    opened.mark_emptied();
+                if findings.is_shortened {
+                    opened.mark_shortened();
                 }
                 if findings.is_candidate {
                     opened.mark_recovery_candidate();
@@ -354,10 +354,13 @@ impl LogManager {
         {
             self.proof.on_missing_records(topic, index, replica.state);
         }
-        // The controller compares the replicas' logs to elect a leader, so it must learn of an emptied one.
+        // The controller compares the replicas' logs to elect a leader, so it must learn of a shortened one.
         let is_compared = replica.state.leader().is_none() && replica.state.replicas.len() > 1;
-        let is_emptied = (is_compared || is_inspected)
-            && track_emptied(self.ctx.disk(), path, &log, replica.state, is_damaged)?;
+        let end = log.log_end_offset();
+        let has_lost_end =
+            is_damaged && (end == log.log_start_offset() || end < options.recovery_point);
+        let is_shortened = (is_compared || is_inspected)
+            && track_shortened(self.ctx.disk(), path, &log, replica.state, has_lost_end)?;
         let is_candidate = self.track_candidate(replica, &log, high_watermark)?;
         let repairer = self.ctx.state_of(replica.directory).map(|state| &state.repairer);
         if !repairer.is_some_and(|it| it.trusts(&topic.name, index, &log, recovery.is_clean())) {
@@ -374,7 +377,7 @@ impl LogManager {
         // Keep the checkpointed offsets until here: after an error, the retry needs them.
         recovery.forget(&topic.name, index);
         let has_damage = log.has_unreplayed_batches() || recovered.lost_end.is_some();
-        let findings = Findings { must_sync, has_damage, is_emptied, is_candidate };
+        let findings = Findings { must_sync, has_damage, is_shortened, is_candidate };
         Ok(OpenedLog { log, high_watermark, findings })
     }
 
@@ -620,8 +623,8 @@ struct Findings {
     must_sync: bool,
     /// Whether the log has damage, which the scrub must report.
     has_damage: bool,
-    /// Whether the log has lost all its records.
-    is_emptied: bool,
+    /// Whether the log has lost synced records at its end, or all its records.
+    is_shortened: bool,
     /// See [`Partition::mark_recovery_candidate`].
     is_candidate: bool,
 }

@@ -37,7 +37,7 @@ pub use pause::{PAUSE_PATIENCE, RETRY_DELAY_MAX};
 pub use read::{Isolation, Read, ReadOutcome};
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
@@ -147,8 +147,8 @@ pub struct Partition {
     has_deferred_changes: AtomicBool,
     /// See [`Partition::offsets_during_append`]. No other lock is taken while this one is held.
     offsets_during_append: parking_lot::Mutex<Option<Offsets>>,
-    /// Whether the log had lost all its records when it was opened.
-    pub(crate) was_emptied: AtomicBool,
+    /// The log end offset, if the log had lost its end when it was opened; otherwise -1.
+    pub(crate) shortened_to: AtomicI64,
     /// Whether this replica has had to sync a transaction's records, which a hung fsync would keep it from doing.
     syncs_transactions: AtomicBool,
     /// Whether the log's leader epoch was above the metadata's at the last change of role or epoch.
@@ -274,7 +274,7 @@ impl Partition {
             gap_ms: AtomicU32::new(0),
             has_deferred_changes: AtomicBool::new(false),
             offsets_during_append: parking_lot::Mutex::new(None),
-            was_emptied: AtomicBool::new(false),
+            shortened_to: AtomicI64::new(Offset::NONE.0),
             syncs_transactions: AtomicBool::new(false),
             is_ahead_of_metadata: AtomicBool::new(false),
             mirror_idle_since: AtomicU64::new(Monotonic::NEVER.0),

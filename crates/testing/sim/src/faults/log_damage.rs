@@ -142,23 +142,32 @@ impl Simulation {
     pub(crate) fn partitions_without_intact_copy(&self) -> Vec<PartitionId> {
         let lost = self.faults.log_damage.iter().filter(|damage| {
             let (id, (topic, index)) = (BrokerId(damage.node as i32), damage.partition);
-            let find = |log: &Log| {
-                let check = log.examine(Offset(damage.offsets.start)).ok()??;
-                Some(log.damage_site(check.run()).ok()??.first_needed())
-            };
-            let found =
-                self.replica(id, damage.partition).map(|it| it.with_replica(|log, _| find(log)));
+            let found = self.next_damage(id, damage.partition, Offset(damage.offsets.start));
             let state = self.invariants.image.partition(topic, PartitionIndex(index));
-            let (Some(Ok(Some(offset))), Some(state)) = (found, state) else { return false };
+            let (Some(offset), Some(state)) = (found, state) else { return false };
             let lacks_offset = |other: &BrokerId| {
                 let replica = self.replica(*other, damage.partition);
                 let offsets =
                     replica.and_then(|it| it.with_replica(|_, at| at.log_start..at.log_end).ok());
-                offsets.is_some_and(|offsets| !offsets.contains(&offset))
+                let mut struck = self.faults.damaged_offsets(*other, damage.partition);
+                let is_damaged_too = struck.any(|offsets| offsets.contains(&offset.0))
+                    && self
+                        .next_damage(*other, damage.partition, offset)
+                        .is_some_and(|at| at <= offset);
+                is_damaged_too || offsets.is_some_and(|offsets| !offsets.contains(&offset))
             };
             state.replicas.iter().filter(|other| **other != id).all(lacks_offset)
         });
         lost.map(|damage| damage.partition).collect()
+    }
+
+    /// Returns the first offset that a replica cannot serve, when it is read from `from` on.
+    fn next_damage(&self, id: BrokerId, partition: PartitionId, from: Offset) -> Option<Offset> {
+        let find = |log: &Log| {
+            let check = log.examine(from).ok()??;
+            Some(log.damage_site(check.run()).ok()??.first_needed())
+        };
+        self.replica(id, partition)?.with_replica(|log, _| find(log)).ok()?
     }
 
     /// Whether a fault has damaged a file of one of the node's logs.

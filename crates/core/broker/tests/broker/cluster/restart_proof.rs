@@ -87,6 +87,22 @@ fn a_missing_or_shortened_log_refutes_the_proof_and_is_never_elected() {
 }
 
 #[test]
+fn a_log_that_has_lost_synced_records_is_elected_only_once_the_other_replicas_have_reported() {
+    const LOG: &str = "/data/t-0/00000000000000000000.log";
+    let mut cluster = last_replica(&["1000", "1000"]);
+    cluster.run_for(40_000);
+    let bytes = cluster.disks[1].get(LOG).unwrap();
+    cluster.disks[1].put(LOG, &bytes[..bytes.len() - 1]);
+    for restart in 0..2 {
+        assert!(!leads_after(&mut cluster, (0, 0), MemDisk::crash_keep_all), "restart {restart}");
+        cluster.run_for(40_000);
+        assert_eq!((cluster.leader("t"), cluster.log_end(2, "t")), (-1, Offset(1)));
+    }
+    cluster.start_node(3);
+    cluster.until(|cluster| cluster.leader("t") == 2, "led");
+}
+
+#[test]
 fn a_proof_does_not_make_a_lagging_replica_eligible() {
     let mut cluster = last_replica(&["1"]);
     cluster.kill(2);
