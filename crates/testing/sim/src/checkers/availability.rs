@@ -272,7 +272,12 @@ impl Simulation {
             let needs_follower =
                 partition.isr.iter().filter(is_healthy).count() < self.topology.min_isr;
             let awaits_store = needs_follower && self.is_tiering_impaired();
+            // A new follower cannot pass the leader's damage, whose intact copy may be on a node that has failed.
+            let awaits_repair = needs_follower
+                && !partition.replicas.iter().all(|id| is_healthy(&id))
+                && partition.leader().is_some_and(|id| self.is_unrepaired(id, partition_id));
             let is_available = !awaits_store
+                && !awaits_repair
                 && !partition.leader().is_some_and(|id| self.hangs_unfenced(id))
                 && self.availability.is_available(partition, self.topology.min_isr);
             let fresh = || Progress { acknowledged, since: self.now };

@@ -39,7 +39,9 @@ pub(crate) fn creatable(
     let mut settings = vec![("min.insync.replicas", min_isr.as_str())];
     settings.extend(topology.is_synced.then_some(("flush.messages", "1")));
     let cleanup = topology.cleanup(name);
-    if name == SHARE_STATES && topology.edge_cases.removes_history() {
+    // An append rolls a segment whose first batch is corrupt.
+    let rolls = topology.edge_cases.removes_history() || topology.edge_cases.has_log_damage;
+    if name == SHARE_STATES && rolls {
         // Compaction would lose its updates. Its coordinator trims it instead.
         settings.extend([("cleanup.policy", "delete"), ("segment.ms", "2000")]);
     } else if name.starts_with("__") {

@@ -161,6 +161,12 @@ impl Simulation {
         lost.map(|damage| damage.partition).collect()
     }
 
+    /// Whether a replica still has damage that a fault has caused.
+    pub(crate) fn is_unrepaired(&self, id: BrokerId, partition: PartitionId) -> bool {
+        let mut struck = self.faults.damaged_offsets(id, partition);
+        struck.any(|offsets| self.next_damage(id, partition, Offset(offsets.start)).is_some())
+    }
+
     /// Returns the first offset that a replica cannot serve, when it is read from `from` on.
     fn next_damage(&self, id: BrokerId, partition: PartitionId, from: Offset) -> Option<Offset> {
         let find = |log: &Log| {
