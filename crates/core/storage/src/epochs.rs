@@ -26,9 +26,14 @@ impl EpochCache {
     /// Parses the text of `leader-epoch-checkpoint`. An empty file has no entries.
     ///
     /// # Errors
-    /// The text is malformed; the error names the line.
+    /// The text is malformed, or its entries are out of order.
     pub fn parse(text: &str) -> Result<Self, String> {
         let entries = parse_lines(text, "epoch offset", parse_line).map_err(|it| it.to_string())?;
+        let is_ordered =
+            |a: &EpochEntry, b: &EpochEntry| a.epoch < b.epoch && a.start_offset <= b.start_offset;
+        if !entries.is_sorted_by(is_ordered) {
+            return Err("its epochs or offsets are out of order".to_owned());
+        }
         let mut cache = Self::default();
         for entry in entries {
             cache.assign(entry.epoch, entry.start_offset);

@@ -65,6 +65,10 @@ pub struct RecoveryReport {
     pub wrong_epochs: Option<String>,
     /// Why crash recovery has not adopted a batch's leader epoch.
     disputed_epoch: Option<String>,
+    /// Whether `leader-epoch-checkpoint` was missing or empty.
+    lacks_epochs: bool,
+    /// The log's last batch, unless damage follows it.
+    last_batch: Option<Entry>,
 }
 
 /// A truncation by crash recovery.
@@ -136,8 +140,7 @@ impl Log {
         log.trusted.has_replaced_segments = files.has_replaced_segments;
         log.trusted.unreplayed_from = files.unreplayed_from;
         log.load_epochs(&files, options, &mut recovery)?;
-        let recovery_point = log.examine_orphans(&mut files, options)?;
-        let options = OpenLog { recovery_point, ..options };
+        let options = log.examine_orphans(&mut files, options)?;
         let lineage_start = log.epochs.entries().first().map(|entry| entry.start_offset);
         if files.segments.is_empty() {
             log.create_first(&files, options)?;
@@ -150,14 +153,14 @@ impl Log {
         log.restore_txn_indexes(&files, options)?;
         log.check_index_files(&files, &mut recovery)?;
         // The offset from which crash recovery has scanned the log; `None` if the log needed no recovery.
-        let mut last_batch = None;
-        let rebuilt_from =
-            if options.clean && log.find_clean_end(options.recovery_point, &mut last_batch)? {
-                log.unsynced.flushed = log.next_offset;
-                None
-            } else {
-                Some(log.recover(&options, &mut recovery)?)
-            };
+        let rebuilt_from = if options.clean
+            && log.find_clean_end(options.recovery_point, &mut recovery.last_batch)?
+        {
+            log.unsynced.flushed = log.next_offset;
+            None
+        } else {
+            Some(log.recover(&options, &mut recovery)?)
+        };
         log.log_start = options.log_start_offset.max(log.stored_log_start());
         log.tier.synced_start = lineage_start.unwrap_or(log.log_start).min(log.log_start);
         let below_start = log.log_start > log.next_offset;
@@ -167,7 +170,7 @@ impl Log {
         }
         log.trusted.gapless_from = log.active_segment_base();
         recovery.lost_end = log.keep_lost_end(options)?;
-        let last_batch = last_batch.filter(|_| rebuilt_from.is_none() && !below_start);
+        let last_batch = recovery.last_batch.take().filter(|_| !below_start);
         log.check_last_epoch(last_batch, &mut recovery)?;
         recovery.wrong_epochs = recovery.wrong_epochs.or(recovery.disputed_epoch.take());
         log.trim_epochs(options);
@@ -264,6 +267,7 @@ impl Log {
             Ok(epochs) => self.epochs = epochs,
             Err(why) => self.set_epochs_aside(why, report)?,
         }
+        report.lacks_epochs = bytes.is_empty();
         self.assume_lost_epochs(options, bytes.is_empty() || report.wrong_epochs.is_some())
     }
 
@@ -345,6 +349,7 @@ impl Log {
         let indexed_to = self.indexes_synced_to(first, recovery_point);
         let checkpointed = self.epochs.entries().to_vec();
         let mut gaps = Gaps::new(self, first, options);
+        recovery.last_batch = None;
         let mut at = first;
         while at < self.segments.len() {
             let last_indexed = self.last_indexed_offset(at)?;
@@ -384,13 +389,7 @@ impl Log {
             }
             self.active.since_index = summary.since_index;
             self.next_offset = summary.next.max(segment.base);
-            if !self.is_tiered() {
-                summary.doubt_last_epoch(durable);
-            }
-            summary.doubt_future_epoch(options.leader_epoch, &self.epochs);
-            recovery.disputed_epoch =
-                summary.disputed_epoch.take().or(recovery.disputed_epoch.take());
-            self.rebuild_epochs(&summary);
+            self.adopt_epochs(summary, durable, options, recovery);
             let invalid = match invalid {
                 Some(defect) => {
                     let was_preallocated = self.trim_preallocated(at, file_size, recovery_point)?;

@@ -71,21 +71,21 @@ impl DamageSite {
         }
         let end = self.extent.end.min(high_watermark);
         // The checkpoint may be wrong too, if crash recovery has guessed where the batch's epoch starts.
-        let is_known_epoch =
-            self.epochs.entries().iter().any(|it| it.epoch == first.entry.leader_epoch);
         if self.damage.kind == DamageKind::Epoch
-            && is_known_epoch
+            && self.knows_epoch_of(first)
             && first.entry.last_offset < end
             && let Some(patch) = self.same_batch(std::slice::from_ref(first))?
         {
             return Ok(Plan::Apply(patch));
         }
-        let is_unusable = |it: &Batch<'_>| it.entry.last_offset >= end || !self.has_epoch_of(it);
-        let unusable = batches.iter().position(is_unusable);
-        batches.truncate(unusable.unwrap_or(batches.len()));
+        let shared = batches.iter().rposition(|it| self.has_history_of(it)).map_or(0, |at| at + 1);
+        let usable =
+            batches.iter().take(shared).take_while(|it| it.entry.last_offset < end).count();
+        let has_unusable = usable < batches.len();
+        batches.truncate(usable);
         if let DamageKind::Unreadable(page) = self.damage.kind {
             return Ok(match self.plan_page(page, &batches)? {
-                Plan::NeedsMore(_) if unusable.is_some() => Plan::Mismatch,
+                Plan::NeedsMore(_) if has_unusable => Plan::Mismatch,
                 plan => plan,
             });
         }
@@ -172,6 +172,17 @@ impl DamageSite {
 
     fn has_epoch_of(&self, batch: &Batch<'_>) -> bool {
         contradicting_epoch(&self.epochs, &batch.entry).is_none()
+    }
+
+    fn knows_epoch_of(&self, batch: &Batch<'_>) -> bool {
+        self.epochs.entries().iter().any(|it| it.epoch == batch.entry.leader_epoch)
+    }
+
+    /// Whether both logs are the same up to this batch, because its leader has written to both. Leader epochs that were
+    /// rebuilt around the damage start too late.
+    fn has_history_of(&self, batch: &Batch<'_>) -> bool {
+        contradicting_epoch(&self.epochs, &batch.entry)
+            .is_none_or(|listed| listed < batch.entry.leader_epoch && self.knows_epoch_of(batch))
     }
 
     pub(super) const fn may_grow(&self) -> bool {

@@ -28,12 +28,12 @@ impl Files {
 
 impl Log {
     /// Replaces a lost first segment with an empty one, and deletes the orphaned index files that prove nothing. Returns
-    /// the recovery point, which then lies behind that segment.
+    /// the options for the rest of the recovery.
     pub(super) fn examine_orphans(
         &mut self,
         files: &mut Files,
         options: OpenLog,
-    ) -> Result<Offset, StorageError> {
+    ) -> Result<OpenLog, StorageError> {
         let is_mirror = self.settings.topic.ottla_mirror_state.is_some();
         let is_examined = self.loc.policy.is_some() && !is_mirror;
         if is_examined && let Some(base) = self.lost_first_segment(files, options) {
@@ -58,7 +58,7 @@ impl Log {
         {
             self.insert_first_segment(start, files, options)?;
         }
-        let recovery_point = self.recovery_point_past_lost_start(options);
+        let options = self.after_lost_first_segment(options);
         for (base, sizes) in std::mem::take(&mut files.orphans) {
             let is_kept = is_examined && sizes.index.is_some() && self.mark_gap_at(base);
             let found = [
@@ -73,18 +73,22 @@ impl Log {
                 self.loc.remove(&self.loc.path(base, ext))?;
             }
         }
-        Ok(recovery_point)
+        Ok(options)
     }
 
-    /// Crash recovery must not truncate the log at a lost first segment, because the loss may be only a suspicion.
-    fn recovery_point_past_lost_start(&self, options: OpenLog) -> Offset {
-        match self.segments.as_slice() {
-            [first, second, ..]
-                if first.precedes_orphan || self.trusted.has_inferred_first_segment =>
-            {
-                options.recovery_point.max(second.base)
-            }
-            _ => options.recovery_point,
+    /// Crash recovery must not truncate the log at a lost first segment, because the loss may be only a suspicion. That
+    /// segment's base offset may lie below the log start offset, whose checkpoint may be lost too.
+    fn after_lost_first_segment(&self, options: OpenLog) -> OpenLog {
+        let [first, second, ..] = self.segments.as_slice() else { return options };
+        if !first.precedes_orphan && !self.trusted.has_inferred_first_segment {
+            return options;
+        }
+        let start =
+            self.known_start(options).filter(|start| *start < second.base && !self.is_tiered());
+        OpenLog {
+            recovery_point: options.recovery_point.max(second.base),
+            log_start_offset: start.unwrap_or(options.log_start_offset),
+            ..options
         }
     }
 
@@ -158,10 +162,8 @@ impl Log {
         let has_peers = !options.keeps_lost_end;
         let is_current = options.clean || (options.known_start.is_some() && has_peers);
         let trusts_epochs = is_current && self.infers_lost_first_segment();
-        // A log start offset that has its own checkpoint entry may lie inside a batch.
-        let is_inside_segment = options.log_start_offset >= start;
-        let base =
-            if is_inside_segment { options.known_start.unwrap_or(start).min(start) } else { start };
+        // The log start offset may lie inside a batch.
+        let base = options.known_start.unwrap_or(start).min(start);
         orphan.or(trusts_epochs.then_some(base)).filter(|base| can_reach(*base, first))
     }
 

@@ -37,9 +37,10 @@ pub(super) struct Durable<'a> {
 /// The offsets and leader epochs that recovery collects while it reindexes a segment.
 pub(super) struct ScanSummary {
     pub(super) next: Offset,
-    /// The base offsets of the first and the last batch.
+    /// The base offset of the first batch.
     pub(super) first: Option<Offset>,
-    last: Option<Offset>,
+    /// The last batch, unless damage follows it.
+    pub(super) last: Option<Entry>,
     pub(super) since_index: u32,
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
     /// The highest of `epochs` that has two witnesses: two batches, or a batch and the checkpoint.
@@ -87,7 +88,10 @@ impl ScanSummary {
 
     /// The last leader epoch and its start, if only the last batch has it.
     fn lone_last_epoch(&self) -> Option<(LeaderEpoch, Offset)> {
-        self.epochs.last().copied().filter(|(_, start)| Some(*start) == self.last)
+        self.epochs
+            .last()
+            .copied()
+            .filter(|(_, start)| Some(*start) == self.last.map(|it| it.base_offset))
     }
 
     fn replace_last_epoch(&mut self, listed: LeaderEpoch) {
@@ -126,7 +130,7 @@ impl ScanSummary {
         let start = self.epochs.pop_if(is_outlier).map_or(entry.base_offset, |(_, start)| start);
         self.add_epoch(epoch, start);
         self.first.get_or_insert(entry.base_offset);
-        self.last = Some(entry.base_offset);
+        self.last = Some(*entry);
         self.next = entry.next_offset();
     }
 }

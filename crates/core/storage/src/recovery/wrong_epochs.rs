@@ -1,8 +1,10 @@
-//! Corrects a `leader-epoch-checkpoint` that is unparsable, or that the batches contradict. The file has no checksum.
+//! Corrects a `leader-epoch-checkpoint` that is missing, unparsable, or that the batches contradict. The file has no checksum.
 
 use ottla_protocol::ids::LeaderEpoch;
 
+use super::reindex::{Durable, ScanSummary};
 use super::{RecoveryReport, suffixed};
+use crate::config::OpenLog;
 use crate::epochs::EpochCache;
 use crate::error::{Context, StorageError};
 use crate::flush::epoch_path;
@@ -25,7 +27,27 @@ impl Log {
         Ok(())
     }
 
-    /// Compares the checkpoint with `last`, the log's last batch, and rebuilds a wrong or unparsable one from the batches.
+    /// Takes the leader epochs of a segment that crash recovery has scanned, except for a doubtful last one.
+    pub(super) fn adopt_epochs(
+        &mut self,
+        mut summary: ScanSummary,
+        durable: Durable<'_>,
+        options: &OpenLog,
+        report: &mut RecoveryReport,
+    ) {
+        if !self.is_tiered() {
+            summary.doubt_last_epoch(durable);
+        }
+        summary.doubt_future_epoch(options.leader_epoch, &self.epochs);
+        self.rebuild_epochs(&summary);
+        report.disputed_epoch = summary.disputed_epoch.or(report.disputed_epoch.take());
+        if summary.first.is_some() {
+            // An undisputed batch has supplied the last epoch itself.
+            report.last_batch = summary.last.filter(|_| report.disputed_epoch.is_some());
+        }
+    }
+
+    /// Compares the checkpoint with `last`, the log's last batch, and rebuilds a wrong or lost one from the batches.
     /// A tiered log has its own rules, because its first epochs have no local batches.
     pub(super) fn check_last_epoch(
         &mut self,
@@ -33,14 +55,20 @@ impl Log {
         report: &mut RecoveryReport,
     ) -> Result<(), StorageError> {
         let dispute = last.and_then(|last| Some((last, contradicting_epoch(&self.epochs, &last)?)));
-        if self.is_tiered() || (dispute.is_none() && report.wrong_epochs.is_none()) {
+        // Without the leader epochs, a read could not verify those of the batches.
+        let is_lost = report.lacks_epochs
+            && self.loc.policy.is_some()
+            && self.log_start < self.next_offset
+            && self.epochs.epoch_at(self.log_start).is_none();
+        if self.is_tiered() || (dispute.is_none() && report.wrong_epochs.is_none() && !is_lost) {
             return Ok(());
         }
-        let rebuilt = self.read_epochs_below(self.next_offset)?.unwrap_or_default();
+        let rebuilt = self.read_epochs_below(self.next_offset)?;
         if let Some((last, listed)) = dispute {
             let own = last.leader_epoch;
             report.wrong_epochs =
                 Some(format!("it lists epoch {listed} for the last batch, which has epoch {own}"));
+            let Some(rebuilt) = &rebuilt else { return Ok(()) };
             // The batch itself may be wrong, unless an earlier one agrees, or it alone fits between the other epochs.
             let is_shared =
                 rebuilt.entries().last().is_some_and(|it| it.start_offset < last.base_offset);
@@ -49,8 +77,10 @@ impl Log {
                 return Ok(());
             }
         }
-        self.epochs = rebuilt;
-        self.unsynced.epochs.change();
+        if let Some(rebuilt) = rebuilt {
+            self.epochs = rebuilt;
+            self.unsynced.epochs.change();
+        }
         Ok(())
     }
 

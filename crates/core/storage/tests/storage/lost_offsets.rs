@@ -268,6 +268,11 @@ fn the_lost_first_segment_of_a_compacted_log_stays_suspect_after_another_restart
 
 #[test]
 fn a_lost_first_segment_is_repaired_if_the_log_starts_inside_a_batch() {
+    // The checkpoint of the log start offset may be lost too.
+    [Offset(4), Offset(0)].into_iter().for_each(repair_lost_first_segment);
+}
+
+fn repair_lost_first_segment(log_start_offset: Offset) {
     let mut settings = one_segment();
     settings.keeps_start_locally = true;
     let (disk, mut log, _) = transactions(&settings);
@@ -276,9 +281,9 @@ fn a_lost_first_segment_is_repaired_if_the_log_starts_inside_a_batch() {
     let retained = raw_from(&log, Offset(4));
     log.close(at(0)).unwrap();
     remove_first_segment_with_indexes(&disk);
-    let options =
-        OpenLog { log_start_offset: Offset(4), known_start: Some(Offset(0)), ..unclean(Offset(9)) };
+    let options = OpenLog { log_start_offset, known_start: Some(Offset(0)), ..unclean(Offset(9)) };
     let mut log = open_verifying(&disk, settings, options);
+    assert_eq!(log.log_start_offset(), Offset(4));
     let site = first_damage(&log).unwrap();
     let Plan::Apply(patch) = site.plan(&retained.concat(), Offset(9)).unwrap() else {
         panic!("no patch")

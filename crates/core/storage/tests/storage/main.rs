@@ -28,6 +28,7 @@ mod kafka_semantics;
 mod log;
 mod log_loader;
 mod log_model;
+mod lost_epochs;
 mod lost_offsets;
 mod mirror_append;
 mod padding;

@@ -1,0 +1,72 @@
+//! Logs whose `leader-epoch-checkpoint` is lost or wrong, also together with damage to a segment.
+
+use std::path::Path;
+
+use ottla_protocol::ids::Offset;
+use ottla_storage::{Disk, Log, Plan};
+use ottla_testkit::{MemDisk, WithTopic};
+
+use crate::common::*;
+use crate::damage::{change_batch, first_damage, one_segment, transactions};
+use crate::verified_reads::open_verifying;
+
+const EPOCHS: &str = "0\n3\n3 0\n4 3\n5 6\n";
+
+fn checkpoint() -> String {
+    format!("{DIR}/leader-epoch-checkpoint")
+}
+
+/// Returns a closed log whose transactions have the leader epochs of [`EPOCHS`], and an index entry for each batch.
+fn three_epochs() -> MemDisk {
+    let (disk, mut log, _) =
+        transactions(&one_segment().with_topic(|it| it.index_interval_bytes = 1));
+    log.close(at(0)).unwrap();
+    for (offset, epoch) in [(3, 4), (5, 4), (6, 5), (8, 5)] {
+        change_batch(&disk, offset, |batch| batch[15] = epoch);
+    }
+    disk.put(checkpoint(), EPOCHS.as_bytes());
+    disk
+}
+
+fn epochs(log: &Log) -> Vec<(i32, i64)> {
+    log.epochs().iter().map(|entry| (entry.epoch.0, entry.start_offset.0)).collect()
+}
+
+#[test]
+fn a_wrong_digit_or_a_missing_file_costs_no_leader_epoch() {
+    let wrong = [EPOCHS.replace("5 6", "1 6"), EPOCHS.replace("5 6", "5 9"), String::new()];
+    for text in wrong {
+        for options in [clean(), unclean(Offset(9))] {
+            let disk = three_epochs();
+            disk.put(checkpoint(), text.as_bytes());
+            let log = open_verifying(&disk, one_segment(), options);
+            assert_eq!(epochs(&log), [(3, 0), (4, 3), (5, 6)], "{text:?}, {options:?}");
+        }
+    }
+}
+
+#[test]
+fn a_wrong_leader_epoch_of_a_batch_is_found_without_the_checkpoint() {
+    let disk = three_epochs();
+    disk.remove_file(Path::new(&checkpoint())).unwrap();
+    change_batch(&disk, 2, |marker| marker[15] ^= 64);
+    let log = open_verifying(&disk, one_segment(), clean());
+    assert_eq!(first_damage(&log).unwrap().damage.offset, Offset(2));
+}
+
+#[test]
+fn a_repair_takes_a_batch_whose_leader_epoch_the_checkpoint_lists_only_later() {
+    for (peer_epoch, is_taken) in [(5, true), (6, false)] {
+        let disk = three_epochs();
+        let original = disk.get(segment_path(0)).unwrap();
+        disk.put(checkpoint(), EPOCHS.replace("5 6", "5 8").as_bytes());
+        change_batch(&disk, 6, |batch| batch[70] ^= 1);
+        let log = open_verifying(&disk, one_segment(), clean());
+        let site = first_damage(&log).unwrap();
+        let rest = &original[site.damage.position as usize..];
+        let mut fetched = ottla_protocol::records::entries(rest).next().unwrap().unwrap().to_vec();
+        fetched[15] = peer_epoch;
+        let plan = site.plan(&fetched, Offset(9)).unwrap();
+        assert_eq!(matches!(plan, Plan::Apply(_)), is_taken, "epoch {peer_epoch}");
+    }
+}
