@@ -7,6 +7,7 @@ use bytes::Bytes;
 use ottla_protocol::ids::{Offset, PartitionIndex};
 use ottla_protocol::records::{BatchView, batches};
 use ottla_storage::checkpoint;
+use ottla_testkit::MemDisk;
 
 use super::Storage;
 use crate::records::ProducerFields;
@@ -81,8 +82,12 @@ impl Storage {
     /// Returns the checkpointed recovery point of the log that has the file `path`; 0 if that checkpoint is damaged.
     pub(crate) fn recovery_point(&self, path: &str, topic: &str, index: i32) -> Offset {
         let log_dir = Path::new(path).ancestors().nth(2).expect("a partition's file");
+        let file = log_dir.join(checkpoint::RECOVERY_POINT);
+        // The disk itself fails all operations once its crash is due.
+        let copy = MemDisk::with_dirs(&[log_dir.to_str().expect("a name of the topology")]);
+        copy.put(&file, &self.disk.get(&file).unwrap_or_default());
         let points =
-            checkpoint::read(&self.disk, log_dir, checkpoint::RECOVERY_POINT).unwrap_or_default();
+            checkpoint::read(&copy, log_dir, checkpoint::RECOVERY_POINT).unwrap_or_default();
         let point = points.offsets.get(&(topic.to_owned(), PartitionIndex(index)));
         point.copied().filter(|_| points.is_verified).unwrap_or(Offset::ZERO)
     }
