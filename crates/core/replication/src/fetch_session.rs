@@ -65,6 +65,8 @@ pub enum FollowerStep {
     Truncate(LeaderEpoch, Offset),
     /// The fetch offset is out of range: request the leader's log start and end offsets.
     AskOffsets,
+    /// Only adopt the high watermark: the leader has confirmed the log, but cannot read the next batch.
+    AdoptHighWatermark,
     /// Do nothing: the response is stale, or the partition is delayed.
     Nothing,
 }
@@ -385,7 +387,9 @@ impl Fetcher {
                     ExponentialBackoff::new(ERROR_BACKOFF, self.backoff).delay(state.errors);
                 state.errors += 1;
                 self.delay(key, now.plus(backoff));
-                FollowerStep::Nothing
+                let is_confirmed = response.error == ErrorCode::KafkaStorageError
+                    && response.high_watermark > Offset::ZERO;
+                if is_confirmed { FollowerStep::AdoptHighWatermark } else { FollowerStep::Nothing }
             }
         }
     }

@@ -215,6 +215,11 @@ impl ReplicaManager {
                 out_of_range.push((assignment, partition));
                 return None;
             }
+            FollowerStep::AdoptHighWatermark => {
+                drop(state);
+                partition.on_leader_high_watermark(status.high_watermark, assignment.leader_epoch);
+                return None;
+            }
             FollowerStep::Nothing => return None,
         };
         // The assignment is current, because `state` has stayed locked.

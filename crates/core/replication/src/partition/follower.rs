@@ -141,6 +141,16 @@ impl Partition {
         })
     }
 
+    /// Adopts the high watermark of the leader of `leader_epoch`, which has confirmed this log, but sent no records.
+    pub(crate) fn on_leader_high_watermark(&self, offset: Offset, leader_epoch: LeaderEpoch) {
+        lock_and_wake(&self.state, |state, wakes| {
+            if !state.is_leader && state.leader_epoch == leader_epoch {
+                state.leader_high_watermark = offset.min(state.log.log_end_offset());
+                self.adopt_high_watermark(state, wakes);
+            }
+        });
+    }
+
     /// Raises the high watermark to the leader's. While changes are deferred, it only follows the log start offset.
     pub(super) fn adopt_high_watermark(&self, state: &mut State, wakes: &mut Wakes) {
         let mut committed = state.log.log_start_offset();

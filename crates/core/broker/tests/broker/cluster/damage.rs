@@ -169,6 +169,22 @@ fn a_gap_is_not_skipped_while_a_replica_outside_the_isr_may_have_its_records() {
 }
 
 #[test]
+fn a_follower_that_cannot_fetch_behind_the_leaders_damage_still_repairs_it() {
+    let mut cluster = start(&[2, 3]);
+    assert_eq!(cluster.produce(2, "t", &"x".repeat(250)), Some((0, RECORDS)));
+    cluster.kill(3);
+    cluster.until(|cluster| cluster.isr("t") == [2], "without the follower");
+    assert_eq!(cluster.produce(2, "t", "later"), Some((0, RECORDS + 1)));
+    cluster.run_for(31_000);
+    let original = cluster.log_bytes(2);
+    cluster.change_segment(2, 4, |bytes| bytes[3] ^= 1);
+    cluster.disks[2].remove_file(Path::new("/data/replication-offset-checkpoint")).unwrap();
+    cluster.start_node(3);
+    cluster.run_for(15_000);
+    assert!(cluster.log_bytes(2) == original && cluster.log_bytes(3) == original);
+}
+
+#[test]
 fn an_operator_can_disable_the_verification_to_salvage_a_corrupt_batch() {
     let mut cluster = start(&[2]);
     cluster.change_segment(2, 1, |bytes| bytes[100] ^= 1);

@@ -92,6 +92,17 @@ fn lags_log_start(target: &Target, offsets: &Offsets) -> bool {
     (0..offsets.log_start.0).contains(&target.want.log_start)
 }
 
+/// A follower that cannot get past this replica's damage may have the only intact copy. It serves that only below its own high
+/// watermark, so it gets the leader's with the error.
+fn read_for_follower(locked: &LockedPartition<'_>, read: &Read) -> Result<Fetched, ErrorCode> {
+    match Fetched::local(locked.read(read))? {
+        Fetched::Unreadable(_) => {
+            Ok(Fetched::Unreadable(Some(locked.offsets(read.leader_epoch)?.high_watermark)))
+        }
+        fetched => Ok(fetched),
+    }
+}
+
 impl FetchRules for Follower {
     fn isolation(&self) -> Isolation {
         Isolation::Replica
@@ -168,7 +179,7 @@ impl FetchRules for Follower {
                     read.at_least_one_batch = false;
                 }
             }
-            Fetched::local(locked.read(&read))
+            read_for_follower(locked, &read)
         });
         match target.is_outside_isr {
             // Update the ISR if the follower is healthy but outside it, or is inside it but cannot store records.

@@ -128,7 +128,7 @@ impl<R: FetchRules> DelayedFetch<R> {
                     target.available = pass.add_local(partition, &read, outcome);
                 }
                 (Ok(Fetched::Remote(_, outcome)), _) => pass.add_remote(outcome),
-                (Ok(Fetched::Unreadable), _) => {}
+                (Ok(Fetched::Unreadable(_)), _) => {}
                 (Err(_), _) if R::waits_despite_error(target) => {}
                 _ => pass.is_urgent = true,
             }

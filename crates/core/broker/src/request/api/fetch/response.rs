@@ -122,7 +122,8 @@ fn partition_data(
             data.error_code = ErrorCode::OffsetMovedToTieredStorage.code();
             ReadOutcome::nothing(offsets)
         }
-        Ok(Fetched::Unreadable) => {
+        Ok(Fetched::Unreadable(high_watermark)) => {
+            data.high_watermark = high_watermark.map_or(-1, |offset| offset.0);
             let data = with_error(ctx, target, data, ErrorCode::KafkaStorageError);
             return Some((data, Told::NOTHING, false));
         }

@@ -57,8 +57,8 @@ pub(super) enum Fetched {
     /// The partition was not read, because its lock is held during a pause of its disk.
     Skipped,
     /// The next batch is unreadable, or awaits a repair. The request waits as if there were no records, because the Java client
-    /// would repeat it at once.
-    Unreadable,
+    /// would repeat it at once. Only a follower is told this high watermark.
+    Unreadable(Option<Offset>),
 }
 
 impl Target {
@@ -130,7 +130,7 @@ impl Fetched {
                 Ok(Self::Remote(offsets, RemoteOutcome::Moved))
             }
             Err(PartitionError::Unreadable(_) | PartitionError::AwaitsRepair(_)) => {
-                Ok(Self::Unreadable)
+                Ok(Self::Unreadable(None))
             }
             result => Ok(Self::Data(result?)),
         }
@@ -138,7 +138,7 @@ impl Fetched {
 
     /// Whether the disk or remote storage fails to read the records.
     pub(super) fn is_unreadable(&self) -> bool {
-        matches!(self, Self::Unreadable | Self::Remote(_, RemoteOutcome::Failed(_)))
+        matches!(self, Self::Unreadable(_) | Self::Remote(_, RemoteOutcome::Failed(_)))
     }
 
     /// Compares the client's position with the local end of its last fetched epoch; `None` if they agree.
