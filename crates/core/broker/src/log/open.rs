@@ -383,7 +383,7 @@ impl LogManager {
 
     fn open_options(&self, replica: &Replica<'_>, has_topic_id: bool) -> OpenLog {
         let &Replica { topic, index, recovery, state, .. } = replica;
-        let (recovery_point, log_start_offset) = recovery.offsets(&topic.name, index);
+        let (recovery_point, log_start_offset) = recovery.offsets(topic, index);
         let now = self.ctx.runtime.now();
         // Any other replica copies its lost end from the leader.
         let is_only_replica = state.replicas.len() == 1;

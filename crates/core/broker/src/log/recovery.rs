@@ -66,9 +66,12 @@ impl RecoveryState {
     }
 
     /// Returns a log's checkpointed recovery point and log start offset; each defaults to zero.
-    pub(super) fn offsets(&self, topic: &str, index: PartitionIndex) -> (Offset, Offset) {
-        let find = |name| self.entry(name, topic, index).unwrap_or(Offset::ZERO);
-        (find(checkpoint::RECOVERY_POINT), find(checkpoint::LOG_START))
+    pub(super) fn offsets(&self, topic: &TopicImage, index: PartitionIndex) -> (Offset, Offset) {
+        let find = |name| self.entry(name, &topic.name, index).unwrap_or(Offset::ZERO);
+        // A deleted topic's recovery point would pass for the evidence of a lost log end.
+        let is_own = !self.lists_predecessor(topic, index);
+        let recovery_point = if is_own { find(checkpoint::RECOVERY_POINT) } else { Offset::ZERO };
+        (recovery_point, find(checkpoint::LOG_START))
     }
 
     /// Whether this release has rolled a log's segments above its recovery point. A log without an entry may have been

@@ -185,6 +185,23 @@ fn a_follower_that_cannot_fetch_behind_the_leaders_damage_still_repairs_it() {
 }
 
 #[test]
+fn the_recovery_point_of_a_deleted_topic_shows_no_loss_in_its_successor() {
+    const FILE: &str = "/data/recovery-point-offset-checkpoint";
+    let mut cluster = start(&[2]);
+    cluster.run_for(61_000);
+    let outdated = cluster.disks[1].get(FILE).unwrap();
+    super::paused_metadata::delete_topic(&mut cluster, "t");
+    cluster.run_for(1000);
+    cluster.create("t", &[2]);
+    cluster.run_for(1000);
+    cluster.kill(2);
+    cluster.disks[1].put(FILE, &outdated);
+    cluster.start_node(2);
+    cluster.until(|cluster| cluster.leader("t") == 2, "led");
+    assert_eq!(cluster.produce(2, "t", "first"), Some((0, 0)));
+}
+
+#[test]
 fn an_operator_can_disable_the_verification_to_salvage_a_corrupt_batch() {
     let mut cluster = start(&[2]);
     cluster.change_segment(2, 1, |bytes| bytes[100] ^= 1);

@@ -43,7 +43,7 @@ fn error_of(cluster: &Cluster, client: &mut Client) -> Option<i16> {
     Some(client.answer::<ProduceRequest>(9)?.responses[0].partition_responses[0].error_code)
 }
 
-fn delete_topic(cluster: &mut Cluster, name: &str) {
+pub(super) fn delete_topic(cluster: &mut Cluster, name: &str) {
     let topic_names = vec![name.into()];
     let request = m::DeleteTopicsRequest { topic_names, timeout_ms: 1000, ..Default::default() };
     assert_eq!(cluster.ask(1, 5, &request).unwrap().responses[0].error_code, 0);
