@@ -3,6 +3,7 @@
 //! Recovery truncates the log at the first invalid batch above the recovery point. Valid batches after that
 //! point are preserved in `.corrupt` files. A log that verifies its reads keeps earlier damage for a repair.
 
+mod epoch_survey;
 mod gaps;
 mod indexes;
 mod invalid_tail;
@@ -22,6 +23,7 @@ use std::sync::Arc;
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_protocol::records::BATCH_HEADER_LEN;
 
+use self::epoch_survey::DOUBTFUL_EPOCHS_FILE;
 use self::gaps::Gaps;
 use self::invalid_tail::InvalidTail;
 pub(crate) use self::lost_segments::INFERRED;
@@ -65,7 +67,7 @@ pub struct RecoveryReport {
     pub wrong_epochs: Option<String>,
     /// Why crash recovery has not adopted a batch's leader epoch.
     disputed_epoch: Option<String>,
-    /// Whether `leader-epoch-checkpoint` was missing or empty.
+    /// Whether `leader-epoch-checkpoint` lacks the epochs of synced batches, or was derived from damaged ones.
     lacks_epochs: bool,
     /// The log's last batch, unless damage follows it.
     last_batch: Option<Entry>,
@@ -267,7 +269,8 @@ impl Log {
             Ok(epochs) => self.epochs = epochs,
             Err(why) => self.set_epochs_aside(why, report)?,
         }
-        report.lacks_epochs = bytes.is_empty();
+        let has_synced = options.clean || options.recovery_point > options.log_start_offset;
+        report.lacks_epochs = (bytes.is_empty() && has_synced) || files.has_doubtful_epochs;
         self.assume_lost_epochs(options, bytes.is_empty() || report.wrong_epochs.is_some())
     }
 
@@ -595,6 +598,7 @@ struct Files {
     orphans: BTreeMap<Offset, FileSizes>,
     snapshots: Vec<Offset>,
     has_epochs: bool,
+    has_doubtful_epochs: bool,
     has_remote_start: bool,
     start_markers: Vec<Offset>,
     first_copies: Vec<FirstCopy>,
@@ -631,6 +635,7 @@ impl Files {
         let mut indexes = Vec::new();
         for entry in entries.iter().filter(|entry| !entry.is_dir) {
             files.has_epochs |= entry.name == "leader-epoch-checkpoint";
+            files.has_doubtful_epochs |= entry.name == DOUBTFUL_EPOCHS_FILE;
             files.has_remote_start |= entry.name == REMOTE_START_FILE;
             files.start_markers.extend(parse_start_marker(&entry.name));
             files.first_copies.extend(FirstCopy::from_file_name(&entry.name));

@@ -14,19 +14,18 @@ mod retention;
 mod start_marker;
 
 use bytes::Bytes;
-use ottla_protocol::ids::{LeaderEpoch, Now, Offset, Timestamp};
+use ottla_protocol::ids::{Now, Offset, Timestamp};
 
 pub use self::copy::{SegmentAudit, SegmentCopy, SegmentIndexes};
 pub(crate) use self::repair::REMOTE_START_FILE;
 pub use self::retention::RetentionWait;
 pub(crate) use self::start_marker::parse_start_marker;
-use crate::epochs::{EpochCache, ObservedEpochs};
+use crate::epochs::EpochCache;
 use crate::error::{Context, StorageError};
 use crate::flush::replace;
 use crate::location::ext;
 use crate::log::Log;
 use crate::producers::{ProducerState, Producers};
-use crate::scan::{SCAN_CHUNK, Scanner, Step};
 use crate::segment::Segment;
 use crate::truncate::Truncation;
 
@@ -360,43 +359,6 @@ impl Log {
             self.unsynced.epochs.change();
         }
         Ok(())
-    }
-
-    /// Reads the leader epochs of the local batches from the log start offset up to `end`. `None` if a batch is
-    /// corrupt or, in a tiered log, has no leader epoch.
-    pub(crate) fn read_epochs_below(
-        &self,
-        end: Offset,
-    ) -> Result<Option<EpochCache>, StorageError> {
-        let mut observed = ObservedEpochs::default();
-        let segments = self.segments.iter().skip(self.segment_at(self.log_start));
-        for segment in segments.filter(|segment| segment.base < end && segment.size > 0) {
-            let (file, path) = (segment.file(&self.loc)?, self.loc.path(segment.base, ext::LOG));
-            let mut scanner = Scanner::new(file.as_ref(), 0, segment.size, SCAN_CHUNK);
-            let mut next = segment.base;
-            loop {
-                let entry = match scanner.step_headers().context("read", &path)? {
-                    Step::Entry { entry, .. } => entry,
-                    Step::End => break,
-                    Step::Invalid(_) => return Ok(None),
-                };
-                // The base offset may be corrupt too.
-                let is_misplaced =
-                    entry.base_offset < next || entry.last_offset >= self.next_offset;
-                let base = if is_misplaced { next } else { entry.base_offset };
-                next = base.plus(entry.offset_count());
-                if base >= end {
-                    break;
-                }
-                if entry.leader_epoch < LeaderEpoch(0) && self.is_tiered() {
-                    return Ok(None);
-                }
-                observed.add(entry.leader_epoch, base);
-            }
-        }
-        let mut epochs = observed.into_cache();
-        epochs.truncate_from_start(self.log_start);
-        Ok(Some(epochs))
     }
 
     /// Derives the log start offset from the log's files. This is the first segment's base offset.

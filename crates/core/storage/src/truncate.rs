@@ -297,8 +297,8 @@ impl Log {
             // deleted.
             self.remove_snapshots()?;
             self.remove_segments()?;
-            if self.infers_lost_first_segment() {
-                // After a crash, the old leader epochs would pass for the evidence of a lost segment before the new one.
+            if self.loc.policy.is_some() {
+                // After a crash, the old leader epochs and indexes would pass for the evidence of a lost segment before the new one.
                 self.remove_epochs()?;
             }
         }
@@ -350,6 +350,7 @@ impl Log {
         if self.epochs.truncate_from_end(end) {
             self.unsynced.epochs.change();
         }
+        self.trusted.doubtful_epochs.retain(|range| range.start < end);
         match self.write_epochs() {
             Err(error) if error.is_fatal() => Err(error),
             // A log on a full disk is still read, so its producer state must not describe the removed records.

@@ -99,4 +99,17 @@ impl LockedPartition<'_> {
         };
         Ok((end, state.offsets()))
     }
+
+    /// Checks that `epoch_end`, a result of [`Self::end_of_epoch`], is certain enough to confirm a follower's log.
+    ///
+    /// # Errors
+    /// Damage hides where that epoch ends, until its repair.
+    pub fn check_epoch_end(
+        &self,
+        epoch_end: Offset,
+        follower_end: Offset,
+    ) -> Result<(), PartitionError> {
+        let checked = self.state.log.check_epoch_end(epoch_end, follower_end);
+        checked.map_err(|damage| self.partition.read_damaged(self.state, &damage))
+    }
 }

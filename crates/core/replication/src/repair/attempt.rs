@@ -102,7 +102,11 @@ impl ReplicaManager {
             Ok(Next::End(outcome)) => Ok(outcome),
             Err(failure) => Err(failure),
         };
-        let outcome = outcome.unwrap_or_else(|failure| failure.into_outcome(&partition));
+        let reviewed = outcome.and_then(|outcome| {
+            partition.mend_log(Log::review_epochs)??;
+            Ok(outcome)
+        });
+        let outcome = reviewed.unwrap_or_else(|failure| failure.into_outcome(&partition));
         self.end_attempt(&partition, offset, outcome);
     }
 

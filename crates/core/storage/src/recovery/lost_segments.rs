@@ -146,9 +146,7 @@ impl Log {
     fn lost_first_segment(&self, files: &Files, options: OpenLog) -> Option<Offset> {
         let first = self.segments.first()?.base;
         let start = self.known_start(options)?;
-        // The log may have been restarted at `first` since the checkpoint, so only its own files count then.
-        let is_outdated = options.recovery_point < first;
-        if start >= first || (is_outdated && (self.is_tiered() || self.epochs.latest().is_none())) {
+        if start >= first {
             return None;
         }
         if self.is_tiered() {
@@ -161,7 +159,9 @@ impl Log {
         // So does a crash with a full disk, which an only replica has no peer to rule out.
         let has_peers = !options.keeps_lost_end;
         let is_current = options.clean || (options.known_start.is_some() && has_peers);
-        let trusts_epochs = is_current && self.infers_lost_first_segment();
+        // The log may have been restarted at `first` since the recovery point, so only its own files count then.
+        let is_outdated = options.recovery_point < first && self.epochs.latest().is_none();
+        let trusts_epochs = is_current && !is_outdated && self.infers_lost_first_segment();
         // The log start offset may lie inside a batch.
         let base = options.known_start.unwrap_or(start).min(start);
         orphan.or(trusts_epochs.then_some(base)).filter(|base| can_reach(*base, first))

@@ -56,19 +56,22 @@ impl Log {
     ) -> Result<(), StorageError> {
         let dispute = last.and_then(|last| Some((last, contradicting_epoch(&self.epochs, &last)?)));
         // Without the leader epochs, a read could not verify those of the batches.
-        let is_lost = report.lacks_epochs
-            && self.loc.policy.is_some()
-            && self.log_start < self.next_offset
-            && self.epochs.epoch_at(self.log_start).is_none();
+        let is_lost =
+            report.lacks_epochs && self.loc.policy.is_some() && self.log_start < self.next_offset;
         if self.is_tiered() || (dispute.is_none() && report.wrong_epochs.is_none() && !is_lost) {
             return Ok(());
         }
-        let rebuilt = self.read_epochs_below(self.next_offset)?;
+        let survey = self.survey_epochs(self.next_offset)?;
+        if is_lost && survey.may_start_in_gap {
+            report.wrong_epochs.get_or_insert_with(|| {
+                "it is missing, and compaction has removed the first batches of an epoch".to_owned()
+            });
+        }
         if let Some((last, listed)) = dispute {
             let own = last.leader_epoch;
             report.wrong_epochs =
                 Some(format!("it lists epoch {listed} for the last batch, which has epoch {own}"));
-            let Some(rebuilt) = &rebuilt else { return Ok(()) };
+            let rebuilt = &survey.epochs;
             // The batch itself may be wrong, unless an earlier one agrees, or it alone fits between the other epochs.
             let is_shared =
                 rebuilt.entries().last().is_some_and(|it| it.start_offset < last.base_offset);
@@ -77,11 +80,7 @@ impl Log {
                 return Ok(());
             }
         }
-        if let Some(rebuilt) = rebuilt {
-            self.epochs = rebuilt;
-            self.unsynced.epochs.change();
-        }
-        Ok(())
+        self.adopt_survey(survey)
     }
 
     /// Makes the leader epochs of segment `at` those of its batches.

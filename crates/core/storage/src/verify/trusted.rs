@@ -1,6 +1,7 @@
 //! Remembers which batches of a log were appended or checked recently.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::time::Duration;
@@ -34,6 +35,8 @@ pub(crate) struct Trusted {
     pub(crate) was_compacted: bool,
     /// Whether no peer could decide between a batch and the leader epoch checkpoint.
     pub(crate) ignores_epochs: bool,
+    /// The damaged offsets in which a leader epoch may start; see [`Log::check_epoch_end`].
+    pub(crate) doubtful_epochs: Vec<Range<Offset>>,
     /// See [`Log::gapless_from`].
     pub(crate) gapless_from: Offset,
     /// Whether opening the log has inserted an empty first segment, only because the checkpoints show an earlier start.

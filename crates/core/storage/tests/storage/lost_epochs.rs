@@ -70,3 +70,28 @@ fn a_repair_takes_a_batch_whose_leader_epoch_the_checkpoint_lists_only_later() {
         assert_eq!(matches!(plan, Plan::Apply(_)), is_taken, "epoch {peer_epoch}");
     }
 }
+
+#[test]
+fn no_follower_is_confirmed_inside_damage_that_hides_the_start_of_an_epoch() {
+    let disk = three_epochs();
+    let original = disk.get(segment_path(0)).unwrap();
+    disk.remove_file(Path::new(&checkpoint())).unwrap();
+    change_batch(&disk, 3, |batch| batch[..20].fill(0));
+    open_verifying(&disk, one_segment(), clean()).close(at(0)).unwrap();
+
+    // The doubt outlasts a restart.
+    let mut log = open_verifying(&disk, one_segment(), clean());
+    let (_, end) = log.end_offset_for_epoch(EPOCH);
+    assert_eq!(end, Offset(5));
+    assert!(log.check_epoch_end(end, Offset(3)).is_ok());
+    assert_eq!(log.check_epoch_end(end, Offset(4)).unwrap_err().offset, Offset(3));
+
+    let site = first_damage(&log).unwrap();
+    let plan = site.plan(&original[site.damage.position as usize..], Offset(9)).unwrap();
+    let Plan::Apply(patch) = plan else { panic!("{plan:?}") };
+    log.apply_patch(&site, &patch, at(0)).unwrap();
+    log.review_epochs().unwrap();
+    assert_eq!(disk.get(checkpoint()).unwrap(), EPOCHS.as_bytes());
+    assert!(log.check_epoch_end(Offset(3), Offset(4)).is_ok());
+    assert!(!disk.tree().iter().any(|path| path.contains("doubtful")));
+}

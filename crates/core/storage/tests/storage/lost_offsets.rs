@@ -336,3 +336,18 @@ fn a_log_without_records_keeps_no_leader_epoch_that_the_metadata_has_not_reached
         assert_eq!(open_verifying(&disk, one_segment(), options).latest_epoch(), expected);
     }
 }
+
+#[test]
+fn the_index_of_a_lost_first_segment_proves_the_loss_without_the_checkpoints() {
+    let mut settings = one_segment();
+    settings.keeps_start_locally = true;
+    let (disk, mut log, _) = transactions(&settings);
+    log.roll(at(0)).unwrap();
+    log.close(at(0)).unwrap();
+    remove_segment(&disk, 0);
+    disk.remove_file(Path::new(&format!("{DIR}/leader-epoch-checkpoint"))).unwrap();
+    let options = OpenLog { known_start: Some(Offset(0)), ..unclean(Offset(3)) };
+    let log = open_verifying(&disk, settings, options);
+    assert_eq!(log.log_start_offset()..log.log_end_offset(), Offset(0)..Offset(9));
+    assert!(first_damage(&log).unwrap().damage.kind.is_proven());
+}

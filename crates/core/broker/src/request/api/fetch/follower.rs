@@ -145,6 +145,9 @@ impl FetchRules for Follower {
                 if let Some(epoch) = epoch(want.last_fetched_epoch) {
                     let (mut end, offsets) =
                         locked.end_of_epoch((read.leader_epoch, true), epoch)?;
+                    if let Err(error) = locked.check_epoch_end(end.1, Offset(want.offset)) {
+                        return Fetched::local(Err(error));
+                    }
                     if self.must_restart_at_log_start(ctx, locked, id, want) {
                         // The truncation puts the follower's next fetch out of range, which empties its log.
                         end = (epoch, offsets.log_start.plus(-1));
