@@ -142,20 +142,8 @@ impl FetchRules for Follower {
                 locked.on_append(waiter);
             }
             if is_first_read {
-                if let Some(epoch) = epoch(want.last_fetched_epoch) {
-                    let (mut end, offsets) =
-                        locked.end_of_epoch((read.leader_epoch, true), epoch)?;
-                    if let Err(error) = locked.check_epoch_end(end.1, Offset(want.offset)) {
-                        return Fetched::local(Err(error));
-                    }
-                    if self.must_restart_at_log_start(ctx, locked, id, want) {
-                        // The truncation puts the follower's next fetch out of range, which empties its log.
-                        end = (epoch, offsets.log_start.plus(-1));
-                        locked.on_follower_restart(self.id);
-                    }
-                    if let Some(diverging) = Fetched::divergence(want, end, offsets)? {
-                        return Ok(diverging);
-                    }
+                if let Some(refusal) = self.compare_logs(ctx, locked, id, want)? {
+                    return Ok(refusal);
                 }
                 target.is_outside_isr = Some(self.record_fetch(ctx, locked, id, want)?);
                 locked.track_idle_fetches(self.id, target.idle_fetches.as_ref());
@@ -260,6 +248,28 @@ impl FetchRules for Follower {
 }
 
 impl Follower {
+    /// Compares the end of the follower's log with this one. Returns the response, unless the follower may continue there.
+    fn compare_logs(
+        &self,
+        ctx: &Context<'_>,
+        locked: &mut LockedPartition<'_>,
+        id: PartitionId,
+        want: &FetchWant,
+    ) -> Result<Option<Fetched>, ErrorCode> {
+        let Some(last_epoch) = epoch(want.last_fetched_epoch) else { return Ok(None) };
+        let (mut end, offsets) =
+            locked.end_of_epoch((epoch(want.leader_epoch), true), last_epoch)?;
+        if let Err(error) = locked.check_epoch_end(end.1, Offset(want.offset)) {
+            return Fetched::local(Err(error)).map(Some);
+        }
+        if self.must_restart_at_log_start(ctx, locked, id, want) {
+            // The truncation puts the follower's next fetch out of range, which empties its log.
+            end = (last_epoch, offsets.log_start.plus(-1));
+            locked.on_follower_restart(self.id);
+        }
+        Fetched::divergence(want, end, offsets)
+    }
+
     /// Records that the follower has all records before its fetch offset. Returns whether it is outside the ISR.
     fn record_fetch(
         &self,
