@@ -36,6 +36,8 @@ pub struct DamageSite {
     extent: Extent,
     next: Option<Extent>,
     epochs: EpochCache,
+    /// Whether a leader epoch may start in the damage, although `epochs` lists it only behind it.
+    may_hide_epoch: bool,
     log_start: Offset,
     /// Whether every offset should have a record. Only then may a patch change the segment's size.
     is_dense: bool,
@@ -117,7 +119,9 @@ impl Log {
                 Err(error) => return Err(error),
             };
         let extent = self.extent(at)?;
+        let mut doubts = self.trusted.doubtful_epochs.iter();
         Ok(Some(DamageSite {
+            may_hide_epoch: doubts.any(|range| range.contains(&damage.offset.max(self.log_start))),
             damage,
             loc: self.loc.clone(),
             file: self.segments.get(at).ok_or_else(|| self.no_segment())?.file(&self.loc)?,

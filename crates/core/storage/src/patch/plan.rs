@@ -78,9 +78,8 @@ impl DamageSite {
         {
             return Ok(Plan::Apply(patch));
         }
-        let shared = batches.iter().rposition(|it| self.has_history_of(it)).map_or(0, |at| at + 1);
-        let usable =
-            batches.iter().take(shared).take_while(|it| it.entry.last_offset < end).count();
+        let shared = batches.iter().take(self.count_shared(&batches));
+        let usable = shared.take_while(|it| it.entry.last_offset < end).count();
         let has_unusable = usable < batches.len();
         batches.truncate(usable);
         if let DamageKind::Unreadable(page) = self.damage.kind {
@@ -178,11 +177,22 @@ impl DamageSite {
         self.epochs.entries().iter().any(|it| it.epoch == batch.entry.leader_epoch)
     }
 
-    /// Whether both logs are the same up to this batch, because its leader has written to both. Leader epochs that were
-    /// rebuilt around the damage start too late.
-    fn has_history_of(&self, batch: &Batch<'_>) -> bool {
-        contradicting_epoch(&self.epochs, &batch.entry)
-            .is_none_or(|listed| listed < batch.entry.leader_epoch && self.knows_epoch_of(batch))
+    /// Counts the first batches whose leader epochs show that this log had them too.
+    fn count_shared(&self, batches: &[Batch<'_>]) -> usize {
+        if !self.may_hide_epoch {
+            return batches.iter().take_while(|it| self.has_epoch_of(it)).count();
+        }
+        // The epochs were derived around the damage, so they start too late. Both logs are the same up to a batch whose
+        // leader has written to both.
+        let is_shared = |batch: &Batch<'_>| {
+            contradicting_epoch(&self.epochs, &batch.entry).is_none_or(|listed| {
+                listed < batch.entry.leader_epoch && self.knows_epoch_of(batch)
+            })
+        };
+        let end = batches.iter().rposition(is_shared).map_or(0, |last| last + 1);
+        let shared = batches.get(..end).unwrap_or_default();
+        let newest = shared.last().map(|it| it.entry.leader_epoch);
+        shared.iter().take_while(|it| Some(it.entry.leader_epoch) <= newest).count()
     }
 
     pub(super) const fn may_grow(&self) -> bool {

@@ -55,19 +55,19 @@ fn a_wrong_leader_epoch_of_a_batch_is_found_without_the_checkpoint() {
 }
 
 #[test]
-fn a_repair_takes_a_batch_whose_leader_epoch_the_checkpoint_lists_only_later() {
-    for (peer_epoch, is_taken) in [(5, true), (6, false)] {
+fn a_repair_takes_no_batch_whose_leader_epoch_is_wrong_on_the_peer() {
+    for (peer_epoch, has_checkpoint) in [(5, true), (64, true), (64, false)] {
         let disk = three_epochs();
         let original = disk.get(segment_path(0)).unwrap();
-        disk.put(checkpoint(), EPOCHS.replace("5 6", "5 8").as_bytes());
-        change_batch(&disk, 6, |batch| batch[70] ^= 1);
-        let log = open_verifying(&disk, one_segment(), clean());
-        let site = first_damage(&log).unwrap();
-        let rest = &original[site.damage.position as usize..];
-        let mut fetched = ottla_protocol::records::entries(rest).next().unwrap().unwrap().to_vec();
+        if !has_checkpoint {
+            disk.remove_file(Path::new(&checkpoint())).unwrap();
+        }
+        change_batch(&disk, 3, |batch| batch[..20].fill(0));
+        let site = first_damage(&open_verifying(&disk, one_segment(), clean())).unwrap();
+        let mut fetched = original[site.damage.position as usize..].to_vec();
         fetched[15] = peer_epoch;
         let plan = site.plan(&fetched, Offset(9)).unwrap();
-        assert_eq!(matches!(plan, Plan::Apply(_)), is_taken, "epoch {peer_epoch}");
+        assert_eq!(plan, Plan::Mismatch, "epoch {peer_epoch}, checkpoint {has_checkpoint}");
     }
 }
 
