@@ -43,6 +43,8 @@ pub const LOG_START_PREFIX: &str = "ottla:start:";
 pub const FIRST_SEGMENT_PREFIX: &str = "ottla:first:";
 /// The prefix of the topic in an entry of [`RECOVERY_POINT`] that holds the [`fingerprint`] of a log's topic id.
 pub const TOPIC_ID_PREFIX: &str = "ottla:id:";
+/// The prefix of the topic in an entry of [`RECOVERY_POINT`] that holds a log's [`epochs_checksum`](crate::Log::epochs_checksum).
+pub const EPOCHS_PREFIX: &str = "ottla:epochs:";
 
 /// Offsets by topic and partition.
 pub type Offsets = BTreeMap<(String, PartitionIndex), Offset>;
@@ -65,6 +67,8 @@ pub struct Checkpoint {
     pub first_segments: Offsets,
     /// Likewise, the entries with the [`TOPIC_ID_PREFIX`].
     pub topic_ids: Offsets,
+    /// Likewise, the entries with the [`EPOCHS_PREFIX`].
+    pub epoch_checksums: Offsets,
     /// Whether the file has a correct checksum of all its entries, so that this release was the last to write it.
     pub is_verified: bool,
 }
@@ -162,6 +166,7 @@ fn verify(name: &str, mut entries: Offsets) -> Result<Checkpoint, String> {
     let (gapless, log_starts) = (take_evidence(GAPLESS_PREFIX), take_evidence(LOG_START_PREFIX));
     let first_segments = take_evidence(FIRST_SEGMENT_PREFIX);
     let topic_ids = take_evidence(TOPIC_ID_PREFIX);
+    let epoch_checksums = take_evidence(EPOCHS_PREFIX);
     let (checksums, offsets): (Offsets, Offsets) =
         entries.into_iter().partition(|((topic, _), _)| topic.starts_with(CHECKSUM_PREFIX));
     let (offsets, corrupt) = offsets.into_iter().partition(|((topic, index), offset)| {
@@ -176,6 +181,7 @@ fn verify(name: &str, mut entries: Offsets) -> Result<Checkpoint, String> {
         log_starts,
         first_segments,
         topic_ids,
+        epoch_checksums,
         is_verified,
     })
 }

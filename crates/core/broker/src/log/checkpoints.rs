@@ -263,6 +263,7 @@ fn evidence_of(partition: &Partition) -> impl Iterator<Item = (String, Partition
         (checkpoint::LOG_START_PREFIX, partition.log_start_to_checkpoint()),
         (checkpoint::FIRST_SEGMENT_PREFIX, partition.first_segment().filter(|base| base.0 > 0)),
         (checkpoint::TOPIC_ID_PREFIX, Some(checkpoint::fingerprint(partition.name.topic_id))),
+        (checkpoint::EPOCHS_PREFIX, partition.epochs_checksum()),
     ];
     let name = &partition.name;
     offsets.into_iter().filter_map(move |(prefix, offset)| {

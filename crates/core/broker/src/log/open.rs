@@ -327,13 +327,10 @@ impl LogManager {
         let config = self.ctx.cache.config();
         let settings =
             LogSettings::new(Arc::clone(topic_config), &config, self.ctx.runtime.random());
-        let disk = self.ctx.log_disk.clone();
         let is_inspected = replica.state.replicas.len() > 1 && !self.ctx.is_serving();
         let inspection = is_inspected
             .then(|| Inspection::before_open(self.ctx.disk(), path, &options, high_watermark));
-        let (mut log, recovered) = Log::open(disk, path.clone(), settings, options)?;
-        report_recovery(&topic.name, index, &recovered);
-        recovery.restore_gapless_from(&topic.name, index, &mut log);
+        let (mut log, recovered) = self.recover_log(replica, settings, options)?;
         // A log that starts above its entry may have remote segments in between: the metadata may be older than its
         // tiering, or its leader epochs may be those of a deleted topic with the same name.
         if config.has_tiered_storage()
@@ -379,6 +376,24 @@ impl LogManager {
         let has_damage = log.has_unreplayed_batches() || recovered.lost_end.is_some();
         let findings = Findings { must_sync, has_damage, is_shortened, is_candidate };
         Ok(OpenedLog { log, high_watermark, findings })
+    }
+
+    /// Opens the log, and applies the evidence of the directory's checkpoints to it.
+    fn recover_log(
+        &self,
+        replica: &Replica<'_>,
+        settings: LogSettings,
+        options: OpenLog,
+    ) -> Result<(Log, RecoveryReport), OpenError> {
+        let &Replica { topic, index, recovery, ref path, .. } = replica;
+        let disk = self.ctx.log_disk.clone();
+        let (mut log, mut recovered) = Log::open(disk, path.clone(), settings, options)?;
+        recovery.restore_gapless_from(&topic.name, index, &mut log);
+        if recovery.has_other_epochs(&topic.name, index, &log) {
+            log.verify_epoch_starts(&mut recovered)?;
+        }
+        report_recovery(&topic.name, index, &recovered);
+        Ok((log, recovered))
     }
 
     fn open_options(&self, replica: &Replica<'_>, has_topic_id: bool) -> OpenLog {

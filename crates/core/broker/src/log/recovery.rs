@@ -35,6 +35,7 @@ pub(super) struct RecoveryState {
     gapless: Mutex<checkpoint::Offsets>,
     first_segments: Mutex<checkpoint::Offsets>,
     topic_ids: Mutex<checkpoint::Offsets>,
+    epoch_checksums: Mutex<checkpoint::Offsets>,
     log_starts: Mutex<checkpoint::Offsets>,
     pub(super) log_starts_by_id: Option<LogStartsById>,
     high_watermarks: Mutex<checkpoint::Offsets>,
@@ -89,6 +90,12 @@ impl RecoveryState {
         }
     }
 
+    /// Whether a log's leader epochs differ from those that this release has last checkpointed. A crash can explain that too.
+    pub(super) fn has_other_epochs(&self, topic: &str, index: PartitionIndex, log: &Log) -> bool {
+        let stored = self.epoch_checksums.lock().get(&(topic.to_owned(), index)).copied();
+        self.has_verified_recovery_points && stored != log.epochs_checksum()
+    }
+
     /// See [`OpenLog::known_start`](ottla_storage::OpenLog::known_start).
     pub(super) fn known_start(&self, topic: &TopicImage, index: PartitionIndex) -> Option<Offset> {
         let key = (topic.name.to_string(), index);
@@ -123,6 +130,7 @@ impl RecoveryState {
             &self.gapless,
             &self.first_segments,
             &self.topic_ids,
+            &self.epoch_checksums,
             &self.log_starts,
             &self.high_watermarks,
         ] {
@@ -194,6 +202,7 @@ fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryStat
         log_starts,
         first_segments,
         topic_ids,
+        epoch_checksums,
         is_verified,
         ..
     } = read(checkpoint::RECOVERY_POINT)?;
@@ -212,6 +221,7 @@ fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryStat
         gapless: Mutex::new(gapless),
         first_segments: Mutex::new(first_segments),
         topic_ids: Mutex::new(topic_ids),
+        epoch_checksums: Mutex::new(epoch_checksums),
         log_starts: Mutex::new(log_starts),
         log_starts_by_id: LogStartsById::read(disk, &directory.path)?,
         high_watermarks: Mutex::new(read(checkpoint::HIGH_WATERMARK)?.offsets),

@@ -20,6 +20,11 @@ impl Partition {
         self.state.lock().log.segment_bases().next()
     }
 
+    /// See [`Log::epochs_checksum`].
+    pub fn epochs_checksum(&self) -> Option<Offset> {
+        self.state.lock().log.epochs_checksum()
+    }
+
     /// See [`Log::forget_verified_batches`].
     pub fn forget_verified_batches(&self) {
         self.state.lock().log.forget_verified_batches();

@@ -1,6 +1,7 @@
-//! Corrects a `leader-epoch-checkpoint` that is missing, unparsable, or that the batches contradict. The file has no checksum.
+//! Corrects a `leader-epoch-checkpoint` that is missing, unparsable, or that the batches contradict. Only the recovery points have its checksum,
+//! which may be outdated.
 
-use ottla_protocol::ids::LeaderEpoch;
+use ottla_protocol::ids::{LeaderEpoch, Offset};
 
 use super::reindex::{Durable, ScanSummary};
 use super::{RecoveryReport, suffixed};
@@ -81,6 +82,49 @@ impl Log {
             }
         }
         self.adopt_survey(survey)
+    }
+
+    /// Returns the checksum of the leader epochs that have records; `None` if the last batch shows them all.
+    #[must_use]
+    pub fn epochs_checksum(&self) -> Option<Offset> {
+        let mut epochs = self.epochs.clone();
+        epochs.truncate_from_end(self.next_offset);
+        let checksum = || Offset(ottla_protocol::crc32c(epochs.to_text().as_bytes()).into());
+        (epochs.entries().len() > 1).then(checksum)
+    }
+
+    /// Compares the start of each leader epoch with the batches around it, and rebuilds the epochs if they differ. A wrong
+    /// start would make a follower truncate committed records, or keep diverged ones.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn verify_epoch_starts(&mut self, report: &mut RecoveryReport) -> Result<(), StorageError> {
+        if self.is_tiered() || report.wrong_epochs.is_some() {
+            return Ok(());
+        }
+        let starts = self.epochs.entries().iter().skip(1).map(|entry| entry.start_offset);
+        for offset in Vec::from_iter(starts.flat_map(|start| [start.plus(-1), start])) {
+            let Some(batch) = self.readable_batch_at(offset)? else { continue };
+            if let Some(listed) = contradicting_epoch(&self.epochs, &batch) {
+                let own = batch.leader_epoch;
+                report.wrong_epochs = Some(format!(
+                    "it lists epoch {listed} for the batch at offset {}, which has epoch {own}",
+                    batch.base_offset
+                ));
+                let survey = self.survey_epochs(self.next_offset)?;
+                return self.adopt_survey(survey);
+            }
+        }
+        Ok(())
+    }
+
+    fn readable_batch_at(&self, offset: Offset) -> Result<Option<Entry>, StorageError> {
+        let Some(segment) = self.segments.get(self.segment_at(offset)) else { return Ok(None) };
+        match segment.find(&self.loc, offset) {
+            Err(StorageError::Corrupt { .. } | StorageError::Unreadable(_)) => Ok(None),
+            // A raised base offset looks like a gap.
+            found => Ok(found?.map(|(_, entry)| entry).filter(|it| it.base_offset <= offset)),
+        }
     }
 
     /// Makes the leader epochs of segment `at` those of its batches.

@@ -202,6 +202,27 @@ fn the_recovery_point_of_a_deleted_topic_shows_no_loss_in_its_successor() {
 }
 
 #[test]
+fn a_wrong_start_of_an_earlier_leader_epoch_is_corrected_at_startup() {
+    const FILE: &str = "/data/t-0/leader-epoch-checkpoint";
+    let mut cluster = start(&[2]);
+    for offset in [RECORDS, RECORDS + 1] {
+        cluster.kill(2);
+        cluster.start_node(2);
+        cluster.until(|cluster| cluster.leader("t") == 2, "led");
+        assert_eq!(cluster.produce(2, "t", "later"), Some((0, offset)));
+    }
+    cluster.run_for(61_000);
+    cluster.kill(2);
+    let text = String::from_utf8(cluster.disks[1].get(FILE).unwrap()).unwrap();
+    cluster.disks[1].put(FILE, text.replace(" 12\n", " 10\n").as_bytes());
+    cluster.start_node(2);
+    let starts = |log: &ottla_storage::Log, _| {
+        Vec::from_iter(log.epochs().iter().take(3).map(|entry| entry.start_offset.0))
+    };
+    assert_eq!(cluster.replica(2, "t").with_replica(starts).unwrap(), [0, 12, 13]);
+}
+
+#[test]
 fn an_operator_can_disable_the_verification_to_salvage_a_corrupt_batch() {
     let mut cluster = start(&[2]);
     cluster.change_segment(2, 1, |bytes| bytes[100] ^= 1);
