@@ -46,8 +46,8 @@ pub(crate) enum Change {
     Remove(PathBuf),
     /// Syncs a file, if the file exists.
     Persist(PathBuf),
-    /// Writes this version and text of the leader epoch checkpoint, unless the disk is full.
-    WriteEpochs(u32, String),
+    /// Writes this version and text of the leader epoch checkpoint. On a full disk, creates the empty file `marker` instead.
+    WriteEpochs { version: u32, text: String, marker: PathBuf },
     /// Syncs the directory, which makes the preceding operations durable.
     Sync,
 }
@@ -135,15 +135,15 @@ impl Plan {
                         file.sync().context("sync", path).map_err(full_is_fatal)?;
                     }
                 },
-                Change::WriteEpochs(version, _) if directory.has_later_epochs(*version) => {}
-                Change::WriteEpochs(version, text) => {
+                Change::WriteEpochs { version, .. } if directory.has_later_epochs(*version) => {}
+                Change::WriteEpochs { version, text, marker } => {
                     let path = epoch_path(loc);
                     match replace(loc.disk.as_ref(), &path, text.as_bytes()).context("write", &path)
                     {
                         Ok(()) => directory.epochs = *version,
                         Err(error) if error.is_fatal() => return Err(error),
                         // The deletion frees the space, and the next flush writes the file.
-                        Err(_) => {}
+                        Err(_) => drop(loc.open(marker, OpenMode::Create)),
                     }
                 }
                 Change::Sync => loc.sync_dir()?,

@@ -540,7 +540,9 @@ impl Log {
         let writes_epochs = self.infers_lost_first_segment() && self.unsynced.epochs.pending();
         if writes_epochs {
             self.unsynced.epochs.change();
-            changes.push(Change::WriteEpochs(self.unsynced.epochs.made, self.epochs.to_text()));
+            let (version, text) = (self.unsynced.epochs.made, self.epochs.to_text());
+            changes.push(Change::WriteEpochs { version, text, marker: self.marker_path(first) });
+            self.tier.start_markers.push(first);
         }
         if writes_epochs || self.unsynced.dir_entries.pending() {
             // Sync the directory first. Otherwise a crash could persist the deletion of the old

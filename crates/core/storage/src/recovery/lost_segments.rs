@@ -126,7 +126,8 @@ impl Log {
     /// The log start offset as the checkpoints know it.
     fn known_start(&self, options: OpenLog) -> Option<Offset> {
         let by_epochs = self.epochs.entries().first().map(|entry| entry.start_offset);
-        Some(by_epochs.or(options.known_start)?.max(options.log_start_offset))
+        let marked = self.tier.start_markers.iter().copied().max().unwrap_or(Offset::ZERO);
+        Some(by_epochs.or(options.known_start)?.max(options.log_start_offset).max(marked))
     }
 
     /// Marks the closed segment whose batches end before the orphan at `base`. Returns whether there is one.

@@ -1,7 +1,8 @@
-//! Records a tiered log's start offset on a full disk, in the name of an empty file.
+//! Records a log's start offset on a full disk, in the name of an empty file.
 //!
 //! Retention deletes segments there although it can write no checkpoint. After a crash, the outdated leader epochs
-//! would make their records look remote, and consumers and followers would wait for them forever.
+//! would make their records look remote, and consumers and followers would wait for them forever. Without tiered storage,
+//! they would pass for the evidence of a lost first segment.
 
 use std::path::PathBuf;
 
@@ -41,7 +42,7 @@ impl Log {
         Ok(())
     }
 
-    fn marker_path(&self, start: Offset) -> PathBuf {
+    pub(crate) fn marker_path(&self, start: Offset) -> PathBuf {
         self.loc.dir.join(format!("{PREFIX}{start}"))
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_storage::discard::{Discard, Evidence};
 use ottla_storage::{Disk, LocalRetention, OpenLog, Plan};
-use ottla_testkit::{MemDisk, WithTopic};
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind, WithTopic};
 
 use crate::common::*;
 use crate::compaction::raw_from;
@@ -110,13 +110,16 @@ fn a_lost_first_segment_never_passes_for_retention_or_compaction() {
 fn no_crash_during_retention_looks_like_a_lost_first_segment() {
     let mut settings = one_segment().with_topic(|it| it.retention_bytes = 0);
     settings.keeps_start_locally = true;
-    for seed in 0..300 {
+    for seed in 0..600 {
         let (disk, mut log, _) = transactions(&settings);
         log.roll(at(0)).unwrap();
         log.close(at(0)).unwrap();
         let options = OpenLog { known_start: Some(Offset(0)), ..unclean(Offset(9)) };
         let mut log = open_verifying(&disk, settings.clone(), OpenLog { clean: true, ..options });
         let retired = log.enforce_retention(Offset(9), at(0)).unwrap().unwrap();
+        if seed >= 300 {
+            disk.fail(Fault::on(OpKind::Write).path("*leader-epoch*").error(Errno::NoSpace));
+        }
         disk.crash_after_ops(seed % 30);
         let is_deleted = retired.files.run().is_ok();
         let log = open_verifying(&disk.crash(seed), settings.clone(), options);
