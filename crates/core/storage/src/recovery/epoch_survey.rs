@@ -43,10 +43,11 @@ struct Walk {
 
 impl Walk {
     fn add(&mut self, entry: &Entry, base: Offset) {
-        if base > self.next && self.last_epoch != Some(entry.leader_epoch) {
+        let has_epoch = entry.leader_epoch >= LeaderEpoch(0);
+        if has_epoch && base > self.next && self.last_epoch != Some(entry.leader_epoch) {
             self.end_gap_at(base);
         }
-        self.survey.has_batch_without_epoch |= entry.leader_epoch < LeaderEpoch(0);
+        self.survey.has_batch_without_epoch |= !has_epoch;
         self.observed.add(entry.leader_epoch, base);
         self.next = base.plus(entry.offset_count());
         self.last_epoch = Some(entry.leader_epoch);
