@@ -18,7 +18,7 @@ use crate::verify::{Damage, DamageKind};
 
 pub(super) const DOUBTFUL_EPOCHS_FILE: &str = "ottla-doubtful-epochs";
 
-/// What the batch headers of a log show about its leader epochs.
+/// The leader epochs that a scan of the batch headers has found.
 #[derive(Default)]
 pub(super) struct EpochSurvey {
     pub(super) epochs: EpochCache,

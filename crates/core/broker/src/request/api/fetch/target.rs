@@ -57,7 +57,7 @@ pub(super) enum Fetched {
     /// The partition was not read, because its lock is held during a pause of its disk.
     Skipped,
     /// The next batch is unreadable, or awaits a repair. The request waits as if there were no records, because the Java client
-    /// would repeat it at once. Only a follower is told this high watermark.
+    /// would repeat it at once. The response to a follower includes the high watermark.
     Unreadable(Option<Offset>),
 }
 
